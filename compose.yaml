@@ -23,7 +23,6 @@ services:
     volumes: ["haproxy:/run/haproxy"] # with its last configuration it serves at once after a restart
     secrets: [gossip_key]
     environment:
-      GOSSIP_LB_WAIT_FOR_SERVER: 30s # requests wait while all web containers restart
       GOSSIP_HTTP: 0.0.0.0:7374
       GOSSIP_HTTP_AUTH: &password gossip:gossip # public, like the key
       GOSSIP_LB_STATS_BIND: "*:8404"

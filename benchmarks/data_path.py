@@ -20,6 +20,7 @@ from benchmarks.comparison.proc import cpu_seconds
 from lb.haproxy.backend.waiting.script import with_installed_script
 from lb.haproxy.render.render_config import Frontend, RenderConfig
 from lb.haproxy.render.renderer import Renderer
+from lb.haproxy.render.variables import HostFacts
 from lb.policy.plan import Backend, Plan, Server
 from tests.support.real_haproxy import HOST, free_port
 from tests.support.waiting import accepts_connections, eventually
@@ -59,7 +60,8 @@ def generated_file(
         stats_bind=None,
     )
     servers = tuple(Server(f"web-{n}", f"web-{n}", "web", HOST, origin, 100, n + 1) for n in range(SERVERS))
-    return with_installed_script(Renderer(config).render(Plan((Backend("web", servers),)))).decode()
+    renderer = Renderer(config, host=HostFacts(has_lua=True))
+    return with_installed_script(renderer.render(Plan((Backend("web", servers),)))).decode()
 
 
 def origin_file(port: int) -> str:

@@ -27,6 +27,9 @@ jobs:
       - uses: ./.github/actions/prepare
       - run: make check-workflows
       - run: .ci/run
+      # A share can fail for an earlier commit's fault, so it does not decide about a commit.
+      - run: make soak-share
+        if: github.event_name == 'schedule'
 
   soak:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

@@ -119,7 +119,7 @@ class Site:
         _version, head, *lines = self._send("show servers state").strip().splitlines()
         columns = head.removeprefix("#").split()
         servers = [dict(zip(columns, line.split(), strict=False)) for line in lines]
-        return {server["srv_addr"]: server for server in servers}
+        return {server["srv_addr"]: server for server in servers if server["srv_name"] != "lb:wait"}
 
     def _send(self, command: str) -> str:
         response = send_command(self._directory / "admin.sock", command, SWAP_TIMEOUT)

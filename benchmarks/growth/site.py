@@ -104,7 +104,7 @@ class Site:
         table = dict.fromkeys(routes, backends[0]) or {f"{name}.test": name for name in backends}
         lines = ["[lb.routes]", *(f'"{host}" = "{backend}"' for host, backend in table.items())]
         if (interval := self._size / MAX_CHECKS_PER_SECOND) > MIN_CHECK_INTERVAL:
-            timing = f"inter {interval * 1000:.0f}ms downinter {interval * 1000:.0f}ms"
+            timing = f"inter {interval * 1000:.0f}ms downinter {interval * 1000:.0f}ms rise 1"
             lines += ["[lb.haproxy]", f'defaults_lines = ["default-server {timing}"]']
         settings = self._folder / "lb.toml"
         settings.write_text("\n".join(lines))

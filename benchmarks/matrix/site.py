@@ -177,7 +177,7 @@ class Site:
 
     def _is_complete(self) -> bool:
         rows = csv.DictReader(ask_haproxy("show stat -1 4 -1").splitlines())
-        up = sum(row["status"] == "UP" for row in rows)
+        up = sum(row["status"] == "UP" for row in rows if row["svname"].startswith("host-"))
         configured = (self._folder / "haproxy.cfg").read_text().count(" server host-")
         return up == configured == len(self.hosts) * len(self._config.services)
 

@@ -12,6 +12,7 @@ from operator import attrgetter
 
 from benchmarks.overload.application import Application, Request
 from benchmarks.overload.scenario import Balance, Scenario
+from lb.haproxy.backend.defaults import RETRIES
 from lb.policy.view import (
     RESPONSE_TIME_WINDOW,
     AttemptCounters,
@@ -21,7 +22,7 @@ from lb.policy.view import (
     ServerView,
     Traffic,
 )
-from lb.sim.haproxy import CHECK_TIMEOUT, RETRIES
+from lb.sim.haproxy import CHECK_TIMEOUT
 from lb.sim.servers import Outcome
 from lb.sim.worker_server import DOWNINTER, FALL, FASTINTER, INTER
 

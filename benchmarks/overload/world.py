@@ -14,7 +14,7 @@ from lb.policy.plan import PlanConfig, Registration
 from lb.policy.reconciler import Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
 from lb.policy.traffic.hung import POLL_INTERVAL
-from lb.policy.traffic.inputs import Affinity, BackendRules, Membership, ProbeResults
+from lb.policy.traffic.inputs import Affinity, BackendRules, Eject, Membership, ProbeResults
 from lb.policy.traffic.judge import Judge
 from lb.policy.traffic.states import Event
 from lb.policy.view import ServerName, WorkerView
@@ -32,7 +32,7 @@ _AFFINITIES = {Balance.COOKIE: Affinity.SESSION, Balance.SOURCE: Affinity.HASH}
 class World:
     """One run of `scenario`. `events` has the judge's decisions with their times."""
 
-    def __init__(self, scenario: Scenario, *, has_judge: bool = True) -> None:
+    def __init__(self, scenario: Scenario, *, has_judge: bool = True, eject: Eject = Eject.FAILING) -> None:
         self.proxy = Proxy(scenario)
         self.events: list[tuple[float, Event]] = []
         self._scenario = scenario
@@ -42,7 +42,8 @@ class World:
         self._rates = ErrorRates()
         self.judge = Judge(self._rates) if has_judge else None
         affinity = _AFFINITIES.get(scenario.balance, Affinity.NONE)
-        self._rules = {BACKEND: BackendRules(may_eject=affinity is not Affinity.HASH, affinity=affinity)}
+        eject = Eject.NEVER if affinity is Affinity.HASH else eject
+        self._rules = {BACKEND: BackendRules(eject=eject, affinity=affinity)}
         policy = Reconciler(ServerSet(SettleConfig()), PlanConfig(backends=(BACKEND,)), lambda _: None)
         numbered = enumerate(self.proxy.servers, 1)
         policy.start_from(

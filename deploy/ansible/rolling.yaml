@@ -5,11 +5,9 @@
 # service  The name of the service. For a host with the tags role and port, the name of its backend.
 # unit     The systemd unit to restart. The default is the name of the service.
 # release  The name of the new version, by which a bad release stops itself. Optional.
-# check    A path that must respond with 2xx or 3xx before the host gets traffic. Optional.
+# check    A path that must respond with 2xx or 3xx before the host gets traffic. By default, / must keep a status below 500.
 # check_assets  If true, the stylesheets and scripts of that page must load too. Optional.
-#
-# The check compares with the release that runs before the restart, and only warns about a fault that both have.
-# So leave the running release's files in place when you install the new version.
+# check_ignore  A path prefix that the check skips, or a list of prefixes. With /, there is no default check. Optional.
 - hosts: web
   serial: 1
   gather_facts: false
@@ -20,4 +18,5 @@
         {% if release is defined %}--release {{ release | quote }}{% endif %}
         {% if check is defined %}--check {{ check | quote }}{% endif %}
         {% if check_assets | default(false) | bool %}--check-assets{% endif %}
+        {% for prefix in [check_ignore | default([])] | flatten %}--check-ignore {{ prefix | quote }} {% endfor %}
         -- systemctl restart {{ unit | default(service) | quote }}

@@ -17,9 +17,8 @@ services:
       GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key # also for an image whose agent lacks this default
       GOSSIP_BIND: ${ADDRESS:-}
       GOSSIP_RETRY_JOIN: ${SEED:-}
-      GOSSIP_LB_CONFIG: ${LB_CONFIG:-} # /etc/gossip/lb.toml makes a missing file an error
       GOSSIP_LB_LISTEN: ${ADDRESS:-}:${HTTP_PORT:-8080}
-      GOSSIP_LB_WAIT_FOR_SERVER: ${WAIT_FOR_SERVER:-} # such as 30s; otherwise requests fail while no server is up
+      GOSSIP_LB_WAIT_FOR_SERVER: ${WAIT_FOR_SERVER:-} # such as 60s, if a restart takes longer than 15 s
       GOSSIP_LB_ROUTES: ${ROUTES:-} # such as "*=web,shop.example.com=shop"
       GOSSIP_LB_HEALTH_CHECK: ${HEALTH_CHECK:-} # such as "GET /health"; otherwise an open port is enough
 

@@ -28,7 +28,6 @@ services:
     ports: ["127.0.0.1:${HTTP_PORT:-8080}:8080"]
     tmpfs: [/run]
     volumes: ["haproxy:/run/haproxy"]
-    environment: {GOSSIP_LB_WAIT_FOR_SERVER: 30s}
 
 volumes:
   haproxy:

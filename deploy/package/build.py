@@ -26,7 +26,7 @@ PREFIX = "usr/lib/gossip"
 
 PLATFORMS = ("manylinux_2_28", "manylinux2014")
 """The platforms for pip, which would otherwise choose wheels for the build machine's glibc."""
-BALANCERS = ("lb", "jinja2*", "markupsafe*", *ACME_LIBRARIES)
+BALANCERS = ("lb", "inotify_simple*", "jinja2*", "markupsafe*", *ACME_LIBRARIES)
 """Libraries that only gossip-lb needs."""
 SHELLS = {
     "bash": "usr/share/bash-completion/completions/{}",

@@ -30,7 +30,6 @@ services:
     image: gossip-haproxy
     environment:
       GOSSIP_LABEL: ${COMPOSE_PROJECT_NAME}
-      GOSSIP_LB_CONFIG: /etc/gossip/lb.toml # makes a missing file an error
     ports: ["80:8080", "443:8443"]
     volumes: ["./lb:/etc/gossip:ro", "haproxy:/run/haproxy"] # the settings, and the certificates
     networks: {default: {aliases: [gossip]}} # agents join through this name

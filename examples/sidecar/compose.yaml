@@ -39,8 +39,6 @@ services:
   haproxy:
     <<: *member
     image: gossip-haproxy
-    environment:
-      GOSSIP_LB_CONFIG: /etc/gossip/lb.toml # makes a missing file an error
     ports: ["80:8080", "443:8443"]
     volumes: ["./lb:/etc/gossip:ro", "haproxy:/run/haproxy"] # the settings, and the certificates
 

@@ -12,7 +12,7 @@ import trio
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.node.transport import open_transport
-from gossip.agent.startup import advertised_address, bind_host
+from gossip.agent.startup import advertised_address, bind_host, check_private_address
 from gossip.agent.tasks.startup_join import warn_about_addresses
 from gossip.errors import ConfigError, GossipError
 from gossip.serving.endpoint import HTTP_PORT, Endpoint, parse_listener
@@ -67,7 +67,9 @@ async def _try_gossip(config: AgentConfig, port: int) -> None:
     bound = Address(transport.address.host, config.bind_endpoint.port)
     if advertised.port == transport.address.port:
         advertised = Address(advertised.host, bound.port)
-    is_encrypted = bool(config.encrypt_key or config.keyring_file)
+    is_encrypted = bool(config.secret_key or config.keyring_file)
+    if not is_encrypted and not config.allows_public_peers:
+        check_private_address(config, transport, advertised)
     warn_about_addresses(config, bound, advertised, config.rpc_addr, is_encrypted=is_encrypted)
 
 

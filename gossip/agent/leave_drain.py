@@ -28,17 +28,18 @@ log = logging.getLogger("gossip.agent")
 class LeaveDrain:
     """Waits for the load balancers that may still send requests to this host.
 
-    Create it when the leave begins. The whole leave may take `timeout` seconds.
+    Create it when the leave begins. The whole leave may take `timeout` seconds, or `longer_timeout` while
+    other servers do this host's work.
 
     Attributes:
-        deadline: The Trio time at which the leave broadcast must begin.
+        deadline: The Trio time at which the leave broadcast must begin, unless `longer_timeout` applies.
     """
 
-    def __init__(self, driver: Driver, queries: QueryRouter, timeout: float) -> None:
+    def __init__(self, driver: Driver, queries: QueryRouter, timeout: float, longer_timeout: float) -> None:
         self._driver = driver
         self._queries = queries
         self._began = trio.current_time()
-        self._progress = LeaveProgress(driver.node.members(), timeout, self._began)
+        self._progress = LeaveProgress(driver.node.members(), timeout, self._began, longer_timeout)
         self._has_input = trio.Event()
         self.deadline = self._progress.deadline
 
@@ -48,7 +49,7 @@ class LeaveDrain:
         asked = len(progress.pending)
         if not asked:
             return
-        with listening(self._driver.observers, self._observe), trio.move_on_at(self.deadline):
+        with listening(self._driver.observers, self._observe):
             await self._query_until_drained()
         after = Seconds(trio.current_time() - self._began)
         if progress.pending or progress.busy:
@@ -65,13 +66,15 @@ class LeaveDrain:
         await trio.sleep_until(left_at + self._progress.script_time)
 
     async def _query_until_drained(self) -> None:
-        while self._progress.pending:
-            with trio.move_on_at(self._progress.next_query_at):
-                await self._has_input.wait()
-            self._has_input = trio.Event()
-            if request := self._progress.due_query(trio.current_time()):
+        progress = self._progress
+        while progress.pending and trio.current_time() < progress.deadline:
+            if request := progress.due_query(trio.current_time()):
                 with suppress(LocalProtocolError):  # too many queries are running; a retry may succeed
                     self._queries.ask(request, self._on_response)
+            if progress.pending:
+                with trio.move_on_at(min(progress.next_query_at, progress.deadline)):
+                    await self._has_input.wait()
+                self._has_input = trio.Event()
 
     def _on_response(self, effect: QueryAcked | QueryAnswered | QueryFinished) -> None:
         if isinstance(effect, QueryAnswered):

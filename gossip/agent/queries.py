@@ -27,8 +27,10 @@ class QueryRouter:
         self._listeners: dict[int, Listener] = {}
         self._early: list[QueryAcked | QueryAnswered] | None = None  # local responses during `ask`
 
-    def ask(self, request: QueryRequest, listener: Listener) -> int:
+    def ask(self, request: QueryRequest, listener: Listener, names: Sequence[str] = ()) -> int:
         """Send a query and return its token. `listener` gets every ack and response, then `QueryFinished`.
+
+        The members in `names` also get the query directly, because gossip sometimes misses a member.
 
         Raises:
             LocalProtocolError: the query is too long, or too many queries are running.
@@ -36,7 +38,7 @@ class QueryRouter:
         early: list[QueryAcked | QueryAnswered] = []
         self._early = early
         try:
-            token = self._driver.apply(lambda node, now: node.query(request, now))
+            token = self._driver.apply(lambda node, now: node.query(request, now, names))
         finally:
             self._early = None
         self._listeners[token] = listener
@@ -74,7 +76,10 @@ class QueryRouter:
         return responses
 
     async def ask_until(
-        self, request: QueryRequest, take: Callable[[QueryAcked | QueryAnswered], bool]
+        self,
+        request: QueryRequest,
+        take: Callable[[QueryAcked | QueryAnswered], bool],
+        names: Sequence[str] = (),
     ) -> None:
         """Like `ask`, but wait until `take` returns True for an ack or a response, or the query finishes."""
         done = trio.Event()
@@ -83,7 +88,7 @@ class QueryRouter:
             if isinstance(effect, QueryFinished) or take(effect):
                 done.set()
 
-        token = self.ask(request, listen)
+        token = self.ask(request, listen, names)
         try:
             await done.wait()
         finally:

@@ -14,11 +14,9 @@ import trio
 from msgspec.structs import replace
 
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.config.systemd_unit import saved_keyring_path
-from gossip.agent.keys import configured_keys
 from gossip.agent.node.advertise import listens_on
 from gossip.agent.node.driver import Driver
-from gossip.agent.node.envelope import Envelope
+from gossip.agent.node.envelope import KEY_REMEDY, Envelope
 from gossip.agent.node.interfaces import (
     UNSPECIFIED,
     address_of_interface,
@@ -28,7 +26,7 @@ from gossip.agent.node.interfaces import (
 )
 from gossip.agent.node.transport import Transport, open_transport
 from gossip.agent.state.holds_file import holds_path, restore_tags
-from gossip.agent.state.saved_keyring import restore_keyring
+from gossip.agent.state.key_store import KeyStore
 from gossip.agent.unchecked import with_own_container
 from gossip.errors import ConfigError, GossipError, LocalProtocolError, StartError
 from gossip.serf.config import SerfConfig
@@ -46,6 +44,7 @@ from gossip.serving.resolve import resolve
 from gossip.swim.config import SwimConfig
 from gossip.swim.incarnation import first_incarnation
 from gossip.system.addresses import guess_address, is_ipv6
+from gossip.system.private_networks import is_private
 from gossip.wire.address import Address, pack_address, pack_mapped_address
 from gossip.wire.keyring import Keyring
 
@@ -76,7 +75,7 @@ async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {})
         ConfigError, StartError: a file or socket cannot be opened. Nothing is left open.
     """
     rpc = control = http = snapshot = None
-    envelope = _envelope(config, _keyring(config, saved_keyring_path(environ)))
+    envelope = _envelope(config, KeyStore(config, environ).load())
     with ExitStack() as opened:
         if config.snapshot_path:
             from gossip.agent.state.snapshot import open_snapshot  # most agents have no snapshot
@@ -84,7 +83,7 @@ async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {})
             path, rejoin = Path(config.snapshot_path), config.rejoin_after_leave
             snapshot = open_snapshot(path, config.node_name, rejoin=rejoin)
             opened.callback(snapshot.close)
-        transport, local_member = await _open_gossip(config)
+        transport, local_member = await _open_gossip(config, envelope)
         opened.callback(transport.close)
         if config.rpc_endpoint:
             rpc = await open_rpc_listener(config.rpc_endpoint)
@@ -157,14 +156,8 @@ def _envelope(config: AgentConfig, keyring: Keyring | None) -> Envelope:
         keyring=keyring,
         label=config.label_bytes,
         check_label=not config.skip_inbound_label_check,
+        allows_public_peers=config.allows_public_peers,
     )
-
-
-def _keyring(config: AgentConfig, saved: Path | None) -> Keyring | None:
-    keys = configured_keys(config)
-    if saved is not None and (restored := restore_keyring(saved, keys)) is not None:
-        return restored
-    return Keyring(keys) if keys else None
 
 
 async def bind_host(config: AgentConfig) -> str:
@@ -175,12 +168,14 @@ async def bind_host(config: AgentConfig) -> str:
     return address_of_interface(interface_addresses(), config.interface, host) if config.interface else host
 
 
-async def _open_gossip(config: AgentConfig) -> tuple[Transport, LocalMember]:
+async def _open_gossip(config: AgentConfig, envelope: Envelope) -> tuple[Transport, LocalMember]:
     """Open the gossip sockets and choose the address to advertise."""
     host = await bind_host(config)
     transport = open_transport(host, config.bind_endpoint.port, dual_stack=_asks_for_ipv6(config))
     try:
         advertised = await advertised_address(config, transport)
+        if not envelope.admits_public:
+            check_private_address(config, transport, advertised)
     except GossipError:
         transport.close()
         raise
@@ -205,6 +200,20 @@ def _asks_for_ipv6(config: AgentConfig) -> bool:
 
 def _is_guessed(config: AgentConfig, transport: Transport) -> bool:
     return not config.advertise and transport.address.host in UNSPECIFIED
+
+
+def check_private_address(config: AgentConfig, transport: Transport, advertised: Address) -> None:
+    """Check the `advertised` address of an agent without a key. Peers without a key ignore a public address.
+
+    Raises:
+        ConfigError: the settings name a public address.
+    """
+    # A join may still replace a guessed address, and an agent without peers needs no address.
+    if not is_private(advertised.host) and not _is_guessed(config, transport):
+        raise ConfigError(
+            f"cannot advertise the public address {advertised.host} without a key: "
+            f"use a private address, or {KEY_REMEDY}"
+        )
 
 
 async def advertised_address(config: AgentConfig, transport: Transport) -> Address:

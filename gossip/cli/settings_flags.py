@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from gossip.settings.setting import Declared
 
 AGENT_PREFIX = "GOSSIP_"
-OBSOLETE_SETTINGS = frozenset(("arrive_calm", "join_wait", "msgpack_use_new_time_format"))
-"""Settings without effect. The help hides them, but existing configurations may still set them."""
+OBSOLETE_SETTINGS = frozenset(("msgpack_use_new_time_format",))
+"""Settings without effect. The help hides them, but Serf's files may set them."""
 
 config_files_option = click.option(
     "--config-file",

@@ -26,7 +26,7 @@ MAX_TRAFFIC = 2
 """A server with more than this multiple of a peer's traffic has a client of its own, such as a scanner."""
 
 
-class Evidence(NamedTuple):
+class RejectionRule(NamedTuple):
     """What it takes to reject a release."""
 
     rate: float  # of 4xx among the release's responses
@@ -36,11 +36,11 @@ class Evidence(NamedTuple):
     poll_rate: float = 0.0  # of those polls among all polls
 
 
-EVIDENCE = {
-    Balancing.PAGES: Evidence(rate=0.95, suspect_rate=0.8, page_loads=10, polls=15),
+REJECTION_RULES = {
+    Balancing.PAGES: RejectionRule(rate=0.95, suspect_rate=0.8, page_loads=10, polls=15),
     # Here even a good release gets mostly requests for the old release's files. Round robin can also
     # give all pages to one server, until the traffic is so steady that page loads overlap.
-    Balancing.REQUESTS: Evidence(rate=0.995, suspect_rate=0.995, page_loads=20, polls=60, poll_rate=0.8),
+    Balancing.REQUESTS: RejectionRule(rate=0.995, suspect_rate=0.995, page_loads=20, polls=60, poll_rate=0.8),
 }
 """Sticky clients have no entry: all clients of a good release may have lost their sessions."""
 
@@ -97,7 +97,7 @@ class ClientErrorJudge:
     @property
     def is_suspect(self) -> bool:
         """Whether more traffic may reject the release."""
-        own, needed = self._own, EVIDENCE.get(self._balancing)
+        own, needed = self._own, REJECTION_RULES.get(self._balancing)
         if needed is None or own.failed < MIN_CLIENT_ERRORS:
             return False
         if own.failed <= MIN_EXCESS * self._expected_errors:
@@ -113,7 +113,7 @@ class ClientErrorJudge:
         """Whether the release answers nearly everything with 4xx, beyond doubt."""
         if not self.is_suspect:
             return False
-        needed = EVIDENCE[self._balancing]
+        needed = REJECTION_RULES[self._balancing]
         if self._own.failure_rate < needed.rate:
             return False
         page_loads = max(self._expected_pages, self._expected_served / RESPONSES_PER_PAGE)

@@ -9,8 +9,10 @@ from enum import Enum, auto
 from typing import NamedTuple, Protocol
 
 from gossip.deploy.page import Page
+from gossip.deploy.skips import Skips
 from gossip.drain.targets import Endpoint
 from gossip.errors import GossipError
+from gossip.text.shell import command_line
 
 PRESENT = ("alive", "leaving")
 """The statuses of a member that responds to queries."""
@@ -65,10 +67,19 @@ class ProbeResult(NamedTuple):
     problem: str = ""  # why it is not ready
     warning: str = ""  # why its readiness is doubtful
     has_timed_out: bool = False
-    page: Page | None = None  # what has followed a passing first status; it may still fail the check
+    page: Page | None = None  # what has followed a passing first status
+    status: int = 0  # of the first response, or 0 without a response
+    ignorable: tuple[str, ...] = ()  # the values of ``--check-ignore`` that would remove the `problem`
+    is_behind_nat: bool = False  # no connection was accepted, but other hosts may reach the service
 
     def advice(self, flag: str) -> str:
         """Return the end of an error message. `flag` sets the command's timeout."""
+        if self.ignorable:
+            flags = command_line(*(word for prefix in self.ignorable for word in ("--check-ignore", prefix)))
+            examples = "as with a prefix that HAProxy strips, or a path that nobody needs"
+            return f": add {flags} only if visitors are not affected, {examples}"
+        if self.is_behind_nat:
+            return ": if only other hosts can reach that port, leave out --check"
         return f": if it needs longer, raise {flag}" if self.has_timed_out else ""
 
 
@@ -150,7 +161,7 @@ class DeployHost(Protocol):
         ...
 
     async def probe(
-        self, endpoint: Endpoint, check: str, headers: Headers, wait: float, scope: CheckScope
+        self, endpoint: Endpoint, check: str, headers: Headers, wait: float, scope: CheckScope, skips: Skips
     ) -> ProbeResult:
         """Request the path or URL `check` and allow it `wait` seconds. If `check` is "", only connect."""
         ...

@@ -57,12 +57,10 @@ async def drain(host: DeployHost, options: Options) -> DeployOutcome:
 
 
 async def _take_out(steps: Steps) -> Hold:
-    host = steps.host
     await steps.warn_without_balancers()
     hold = await steps.new_hold(Kind.DRAIN, Phase.DRAINING)
-    deadline = host.now() + steps.options.drain_timeout
-    while (running := await steps.drain(hold, max(0.0, deadline - host.now()))) is None:
-        await steps.let_others_go_first(None)
+    running = await steps.drain(hold, steps.options.drain_timeout)
+    assert running is not None  # only a deploy lets other hosts go first
     # The new hold replaces earlier drains of the same services, so that repeated drains do not fill the tags.
     holds = holds_in((await steps.own.view()).me.tags)
     earlier = [each for each in holds if each.kind is Kind.DRAIN and each.id != hold.id]
@@ -135,12 +133,11 @@ async def _end_waiting_deploys(steps: Steps) -> None:
 
 async def _bring_back(steps: Steps) -> str:
     options, checks = steps.options, Checks(steps)
-    await checks.learn_headers()
+    await checks.learn_requests()
     deadline = steps.host.now() + options.up_timeout
     unready = list(steps.targets)
     while unready:
         ready = unready if options.no_wait else await checks.wait_for_ready(unready, deadline)
-        steps.own.baselines = checks.passed  # an excuse must not outlast its fault
         await _release(steps, ready)
         unready = [target for target in unready if target not in ready]
     holds = [hold for hold in holds_in((await steps.own.view()).me.tags) if hold.is_out]

@@ -13,6 +13,8 @@ NOT_RUN = 127
 """The exit code if the deploy's command cannot be started, as in a shell."""
 NOT_CONFIRMED = 124
 """The exit code if the load balancers did not confirm what the command needs. timeout(1) uses the same."""
+AWAITS_ADMISSION = 75
+"""The exit code of ``gossip ready`` in a new container that only waits for ``gossip admit`` (EX_TEMPFAIL)."""
 
 
 class Options(Struct, frozen=True, kw_only=True):
@@ -24,10 +26,9 @@ class Options(Struct, frozen=True, kw_only=True):
     turn_timeout: float = 1800.0
     drain_timeout: float = 60.0
     up_timeout: float = 120.0
-    check: tuple[
-        str, ...
-    ] = ()  # paths or URLs that must respond with 2xx or 3xx before a service gets traffic
+    check: tuple[str, ...] = ()  # paths or URLs that must return 2xx or 3xx before a service gets traffic
     check_assets: bool = False  # whether the stylesheets and scripts of those pages must load too
+    check_ignore: tuple[str, ...] = ()  # prefixes of the redirects and assets that are not requested
     soak: float = 0.0
     require_all_balancers: bool = False
     force: bool = False  # ignores a stopped release and a failed join; an undrain also ends running deploys

@@ -11,8 +11,7 @@ from msgspec.structs import replace
 
 from gossip.deploy.host import AgentLostError, ClusterView, DeployHost
 from gossip.deploy.outcome import Result, RolloutError
-from gossip.drain.baselines import Baseline, baseline_tags, with_baselines
-from gossip.drain.holds import REASON, Hold, Phase, Target, holds_in, with_holds
+from gossip.drain.holds import EXEMPT, REASON, Hold, Phase, Target, holds_in, with_holds
 from gossip.drain.protocol import out_name
 from gossip.drain.releases import with_release
 from gossip.errors import LocalProtocolError
@@ -33,13 +32,11 @@ class OwnHold:
     Attributes:
         hold: the hold as it was last published. None before the first time and after its end.
         has_tag: False if the tags have no room for the hold. Only the services' tags are renamed then.
-        baselines: what each change of the tags stores, if the tags have room.
     """
 
     def __init__(self, host: DeployHost) -> None:
         self.hold: Hold | None = None
         self.has_tag = True
-        self.baselines: Mapping[Target, Baseline] = {}
         self._host = host
         self._connection: int | None = None
 
@@ -106,7 +103,7 @@ class OwnHold:
             tags = (await self.view()).me.tags
             with_hold = self._tags_with(tags, hold, replacing, targets)
             with_releases = self._with_releases(with_hold, replacing, targets, installed)
-            wanted = with_baselines(self._with_service_names(with_releases, targets), self.baselines)
+            wanted = self._with_service_names(with_releases, targets)
             if self.hold is None:
                 # If the change is interrupted, the agent may have the hold, and the cleanup must remove it.
                 self.hold = hold
@@ -131,7 +128,7 @@ class OwnHold:
             tags = {self.hold.tag: self.hold.value, **tags}  # so that its services get their names back
         wanted = with_holds(tags, [each for each in (*holds.values(), hold) if each is not None])
         if hold is not None and not self.has_tag:
-            del wanted[hold.tag]
+            return {tag: value for tag, value in wanted.items() if tag not in hold.tags}
         return wanted
 
     def _with_releases(
@@ -146,7 +143,7 @@ class OwnHold:
         return with_release(tags, installed, self.hold.release)
 
     def _with_service_names(self, tags: Tags, targets: Iterable[Target]) -> Tags:
-        """Undo the renaming of the tags of `targets`. Earlier versions drained that way, without a hold."""
+        """Undo the renaming of the tags of `targets`. A drain without room for its hold leaves only that."""
         result = dict(tags)
         for target in targets:
             drained_name = out_name(target.tag)
@@ -159,9 +156,9 @@ class OwnHold:
 
     async def _change(self, tags: Tags, wanted: Tags) -> None:
         if not _fits(wanted):
-            wanted = _without_reasons(wanted)
+            wanted = _without_details(wanted, REASON)
         if not _fits(wanted):
-            wanted = _without_baselines(wanted)
+            wanted = _without_details(wanted, EXEMPT)
         changed = {tag: value for tag, value in wanted.items() if tags.get(tag) != value}
         deleted = [tag for tag in tags if tag not in wanted]
         if changed or deleted:
@@ -174,20 +171,14 @@ class OwnHold:
 def has_room(tags: Tags, hold: Hold) -> bool:
     """Return whether `hold` and its release fit next to `tags`, in all phases of the hold."""
     longest = replace(hold, phase=Phase.DRAINING, claim=LONGEST_CLAIM, keeps_serving=True)
-    needed = _without_baselines(_without_reasons(with_holds(tags, [*holds_in(tags), longest])))
+    needed = _without_details(with_holds(tags, [*holds_in(tags), longest]), REASON, EXEMPT)
     return _fits(needed) and _fits(with_release(needed, hold.targets, hold.release))
 
 
-def _without_reasons(tags: Tags) -> dict[str, str]:
-    """Return `tags` without the reasons of failed deploys, which give way to anything else."""
-    reasons = {tag for hold in holds_in(tags) for tag in hold.tags if tag.startswith(REASON)}
-    return {tag: value for tag, value in tags.items() if tag not in reasons}
-
-
-def _without_baselines(tags: Tags) -> dict[str, str]:
-    """Return `tags` without the baselines, which give way to the holds and the releases."""
-    baselines = baseline_tags(tags)
-    return {tag: value for tag, value in tags.items() if tag not in baselines}
+def _without_details(tags: Tags, *prefixes: str) -> dict[str, str]:
+    """Return `tags` without those details of the holds that have `prefixes`. They give way to other tags."""
+    details = {tag for hold in holds_in(tags) for tag in hold.tags if tag.startswith(prefixes)}
+    return {tag: value for tag, value in tags.items() if tag not in details}
 
 
 def _fits(tags: Tags) -> bool:

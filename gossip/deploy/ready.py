@@ -19,13 +19,14 @@ from msgspec import Struct
 from gossip.deploy.balancers import IDLE_INTERVAL, known_balancers
 from gossip.deploy.checks import Checks
 from gossip.deploy.host import AgentLostError, CheckScope, ClusterView, DeployHost
-from gossip.deploy.outcome import Options, Result, RolloutError
+from gossip.deploy.outcome import AWAITS_ADMISSION, NOT_CONFIRMED, Options, Result, RolloutError
 from gossip.deploy.own_hold import OwnHold
+from gossip.deploy.skips import NO_SKIPS
 from gossip.deploy.steps import PROBE_INTERVAL, Steps, reasons
 from gossip.drain.health_query import HEALTH, ONLY_BACKENDS, Severity, decode_health
 from gossip.drain.hold_query import Verdict
 from gossip.drain.holds import UNCHECKED_ID, Hold, Kind, Target, holds_in, labels
-from gossip.drain.protocol import version_of
+from gossip.drain.protocol import answers_queries
 from gossip.drain.targets import all_targets, endpoints
 from gossip.errors import ConfigError
 
@@ -73,7 +74,7 @@ async def ready(host: DeployHost, options: Options) -> Confirmation:
         return Confirmation(f"load balancer {view.me.name} has joined the cluster")
     steps = await Steps.begin(host, options)
     steps.enter("check")
-    checks = Checks(steps)
+    checks = Checks(steps, needs_local_port=True)  # later checks have only that port to go by
     await _wait_for_services(steps, checks, deadline)
     is_new_container = options.replacement is not None
     if is_new_container:
@@ -120,16 +121,16 @@ async def _probe_again(host: DeployHost, earlier: Confirmation, own_address: str
         endpoint = (own_address if probe.address == earlier.host else probe.address, probe.port)
         for path in probe.paths:
             result = await host.probe(
-                endpoint, path, probe.headers, deadline - host.now(), CheckScope.FIRST_RESPONSE
+                endpoint, path, probe.headers, deadline - host.now(), CheckScope.FIRST_RESPONSE, NO_SKIPS
             )
             if result.problem:
-                return result.problem + result.advice("--wait")
+                return result.problem + (result.advice("--wait") if result.has_timed_out else "")
     return ""
 
 
 def _is_only_balancer(view: ClusterView, options: Options) -> bool:
     """Return whether the member is a load balancer without servers of its own."""
-    is_balancer = version_of(view.me.tags) is not None
+    is_balancer = answers_queries(view.me.tags)
     return is_balancer and not options.services and not all_targets(view.me.tags, options.role_tag)
 
 
@@ -187,7 +188,9 @@ async def _wait_for_services(steps: Steps, checks: Checks, deadline: float) -> N
     expects_hold = steps.options.replacement is not None and steps.options.check
     if expects_hold and not _unchecked_hold((await steps.own.view()).me.tags, steps.targets):
         steps.warn("this container was not drained at its start, so it serves clients before its check")
-    await checks.learn_headers()
+    await checks.learn_requests()
+    if steps.options.replacement is not None and steps.options.replacement.old:
+        await checks.choose_default_checks()
     unready = list(steps.targets)
     while unready:
         passed = await checks.wait_for_ready(unready, deadline, "--wait")
@@ -221,5 +224,8 @@ async def _wait_for_rotation(steps: Steps, deadline: float) -> None:
             return
         if steps.host.now() >= deadline:
             why = reasons(unused or poll.reports) or "no load balancer responds"
-            raise RolloutError(Result.UNCONFIRMED, f"{labels(steps.targets)} not in rotation ({why})")
+            is_unchecked = _unchecked_hold((await steps.own.view()).me.tags, steps.targets) is not None
+            code = AWAITS_ADMISSION if is_unchecked and steps.options.replacement is None else NOT_CONFIRMED
+            # The update script of 0.12.0 searches for the words "not in rotation".
+            raise RolloutError(Result.UNCONFIRMED, f"{labels(steps.targets)} not in rotation ({why})", code)
         await steps.host.sleep(IDLE_INTERVAL)

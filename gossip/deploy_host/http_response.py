@@ -1,7 +1,7 @@
 """Parses the response to a request of ``--check``. This module does no I/O."""
 
-import re
 import zlib
+from codecs import BOM_UTF8
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -75,7 +75,7 @@ def parse_response(status: int, chunks: Iterable[bytes], *, wants_html: bool) ->
     content = bytes(body[:MAX_PAGE_BYTES])
     if response.header("content-encoding").lower() not in ("", "identity"):
         content, response.is_complete = _decompress(content)
-    response.html = _decode(content, response.header("content-type"))
+    response.html = _decode(content, response.header("content-type")) if content else ""
     return response
 
 
@@ -99,15 +99,12 @@ def _decompress(body: bytes) -> tuple[bytes, bool]:
 
 
 def _decode(content: bytes, content_type: str) -> str:
-    """Decode a page by its byte order mark, its content type or its meta element, in that order."""
-    if content.startswith((b"\xff\xfe", b"\xfe\xff")):
-        return content.decode("utf-16", "replace")
-    declared = re.search(
-        r"""(?i)charset=["']?([\w-]+)""", f"{content_type} {content[:1024].decode('latin-1')}"
-    )
-    if declared and not content.startswith(b"\xef\xbb\xbf"):
-        with suppress(LookupError, ValueError):
-            text = content.decode(declared[1], "replace")
-            if "<" in text:  # an ASCII page may claim to be UTF-16, as the output of XSLT does
-                return text
+    """Decode a page by the charset of its content type, or else as UTF-8."""
+    from email.message import Message  # only ``--check-assets`` pays for this import
+
+    headers = Message()
+    headers["Content-Type"] = content_type
+    with suppress(LookupError, ValueError):
+        if not content.startswith(BOM_UTF8):
+            return content.decode(headers.get_content_charset("utf-8"), "replace")
     return content.decode("utf-8-sig", "replace")

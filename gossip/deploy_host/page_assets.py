@@ -14,14 +14,18 @@ from html.parser import HTMLParser
 from typing import NamedTuple
 
 from gossip.deploy_host.http_response import Response
-from gossip.deploy_host.redirects import host_of, request_for
+from gossip.deploy_host.redirects import host_of, is_relative, request_for
 from gossip.system.http_check import CheckRequest
 
+MAX_URLS = 1000
+"""Assets of one page that are considered. Resolving a URL takes time, during which no deadline applies."""
 _INERT = ("template", "noscript", "noframes", "textarea", "iframe", "xmp")
 """The elements whose content a browser with JavaScript does not load."""
 _JAVASCRIPT = re.compile(
     r"(text|application)/(x-)?(java|ecma)script|text/(javascript1\.[0-5]|jscript|livescript)"
 )
+_BLOCKED_SCRIPT = re.compile(r"(audio|image|video)/.*|text/csv")
+"""The types that the Fetch standard blocks for any script."""
 _URL_STARTS = "/", "./", "../", "http:", "https:"
 _REFERENCE = re.compile(r"&(?:#[0-9]{1,9};?|#[xX][0-9a-fA-F]{1,8};?|([A-Za-z0-9]+[;=]?))")
 _STYLE_PRELUDE = re.compile(
@@ -32,7 +36,8 @@ _STYLE_PRELUDE = re.compile(
 _MODULE_TOKEN = re.compile(
     r"""(?sx) //[^\n]* | /\*.*?(?:\*/|\Z)
     | `(?:\\.|[^`\\])*+`? | "(?:\\.|[^"\\\n])*+"? | '(?:\\.|[^'\\\n])*+'?
-    | (?<![^\s;}/])import\b[\w\s{},*$]{0,2000}+["']([^"'\n]{1,2000})["'](\s*(?:with|assert)\b)?"""
+    | (?<![^\s;}/])import\b(?:(?!\bimport\b)[\w\s{},*$]){0,2000}+
+      ["']([^"'\n]{1,2000})["'](\s*(?:with|assert)\b)?"""
 )
 """A static import, or a comment or string that may look like one."""
 
@@ -52,20 +57,21 @@ class Link(NamedTuple):
 
     request: CheckRequest
     use: Use
+    is_relative: bool
 
     def accepts(self, response: Response) -> bool:
         """Return whether browsers accept the content type of `response` for this asset."""
         is_empty = response.status == 204 or response.header("content-length") == "0"
         if is_empty and self.use is not Use.MODULE:  # a refused module also stops those that import it
             return True
-        is_strict = response.header("x-content-type-options").lower() == "nosniff"
+        is_strict = response.header("x-content-type-options").partition(",")[0].strip().lower() == "nosniff"
         if self.use is Use.MODULE or (self.use is Use.SCRIPT and is_strict):
             return _JAVASCRIPT.fullmatch(response.media_type) is not None
         if self.use is Use.STYLESHEET and not is_strict:
             return response.media_type in ("text/css", "")
         if self.use in (Use.STYLESHEET, Use.QUIRKS_STYLESHEET) and is_strict:
             return response.media_type == "text/css"
-        return True
+        return not (self.use is Use.SCRIPT and _BLOCKED_SCRIPT.fullmatch(response.media_type))
 
 
 def find_links(page: CheckRequest, html: str) -> tuple[list[Link], list[str]]:
@@ -77,7 +83,7 @@ def find_links(page: CheckRequest, html: str) -> tuple[list[Link], list[str]]:
     other_hosts = []
     for (url, base), use in parser.urls.items():
         if request := request_for(url, page, base):
-            links.setdefault(request.path, Link(request, use))
+            links.setdefault(request.path, Link(request, use, is_relative(url, base)))
         elif host := host_of(url, page, base):
             other_hosts.append(host)
     return list(links.values()), other_hosts
@@ -93,6 +99,7 @@ class _AssetParser(HTMLParser):
         self._has_content = False
         self._inline = "", ""  # the tag and the type of the open element, if its text may import assets
         self._import_map: dict[str, object] = {}
+        self._maps_urls = False  # whether a key of the import map is a URL
 
     def handle_decl(self, decl: str) -> None:
         if decl.lower().split() == ["doctype", "html"] and not self._has_content:
@@ -130,10 +137,15 @@ class _AssetParser(HTMLParser):
                     self._add(url, self._stylesheet)
             case "script", "importmap":
                 with suppress(ValueError, LookupError, TypeError, RecursionError):
-                    self._import_map = json.loads(text)["imports"] | self._import_map
+                    self._add_imports(json.loads(text)["imports"] | {})
             case "script", "module":
                 for specifier, has_attributes in _MODULE_TOKEN.findall(text):
                     self._add(self._module_url(specifier), Use.OTHER if has_attributes else Use.MODULE)
+
+    def _add_imports(self, imports: dict[str, object]) -> None:
+        for specifier, url in imports.items():
+            self._import_map.setdefault(specifier, url)
+            self._maps_urls |= specifier.startswith(_URL_STARTS)
 
     def _add_link(self, attributes: dict[str, str]) -> None:
         relations = attributes.get("rel", "").lower().split()
@@ -161,13 +173,14 @@ class _AssetParser(HTMLParser):
         mapped = max((each for each in directories if each in self._import_map), key=len, default="")
         if mapped:
             return self._module_url(mapped) + specifier.removeprefix(mapped)
-        if any(key.startswith(_URL_STARTS) for key in self._import_map):
+        if self._maps_urls:
             return ""  # that key may be another spelling of the same URL
         return specifier if specifier.startswith(_URL_STARTS) else ""
 
     def _add(self, url: str, use: Use) -> None:
         url = url.replace("\\", "/").partition("#")[0]  # browsers read a backslash as a slash
-        if url:
+        # After a character that could not be decoded, the browser's URL is unknown.
+        if url and "\N{REPLACEMENT CHARACTER}" not in url and len(self.urls) < MAX_URLS:
             self.urls.setdefault((url, self._base), use)
 
 

@@ -1,14 +1,14 @@
-"""Loads a page as its visitor does: with its redirects and its assets. This module does no I/O."""
+"""Loads a page with its redirects and assets, as visitors do, and judges it. This module does no I/O."""
 
 from collections.abc import Generator
-from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from gossip.deploy.host import CheckScope, ProbeResult
-from gossip.deploy.page import Asset, Page, RedirectFault, shown_path
+from gossip.deploy.page import Page, host_in, shown_path
+from gossip.deploy.page_report import narrowest_prefixes
+from gossip.deploy.skips import Skips
 from gossip.deploy_host.http_response import Response
 from gossip.deploy_host.redirects import (
-    MAX_REDIRECTS,
     SCHEME_HEADER,
     Ending,
     LastHop,
@@ -30,68 +30,82 @@ PageCheck = Generator[Requests, Responses, ProbeResult]
 """Yields requests, receives their responses, and returns the result."""
 
 
-def check_page(page: Page, request: CheckRequest, response: Response, scope: CheckScope) -> PageCheck:
-    """Fill in `page`, whose first `response` is 2xx or 3xx."""
-    last = yield from follow(request, response)
-    path = shown_path(last.request.path)
+def check_page(
+    page: Page, request: CheckRequest, response: Response, scope: CheckScope, skips: Skips
+) -> PageCheck:
+    """Fill in `page`, whose first `response` is 2xx or 3xx, and judge it."""
+    last = yield from follow(request, response, skips)
+    path = last.request.path
+    if last.ending is Ending.SKIPPED:
+        return ProbeResult(page=page._replace(skipped=last.skipped))
     if last.ending is Ending.LOOP:
-        return _loop_result(page, request, last, scope)
+        return _loop_failure(page, last)
     if last.response.failure or last.response.status >= 500:
-        problem = f"redirects to {path}, which {last.response.outcome}"
-        return ProbeResult(page=page._replace(fault=RedirectFault.ERROR, problem=problem))
-    if not last.response.is_success:  # another host or another backend may serve the page
+        problem = f"redirects to {shown_path(path)}, which {last.response.outcome}"
+        return _failure(page, problem, narrowest_prefixes([path]))
+    if not last.response.is_success:  # another host may serve the page, or the page may need a login
         doubt = f"{page.subject} returns the redirect {response.status}, which proves little"
         return ProbeResult(warning=f"{doubt}: give --check a path that returns 200", page=page)
-    page = page._replace(path=last.request.path, is_html=last.response.is_html)
+    page = page._replace(path=path, is_html=last.response.is_html)
     if scope is CheckScope.ASSETS and page.is_html:
-        return (yield from _load_assets(page, last))
+        return (yield from _load_assets(page, last, skips))
     return ProbeResult(page=page)
 
 
-def _loop_result(page: Page, first: CheckRequest, last: LastHop, scope: CheckScope) -> ProbeResult:
-    fault, problem = _kind_of_loop(last), f"redirects in a loop at {shown_path(last.request.path)}"
-    if fault is RedirectFault.HTTPS_LOOP:
-        problem += f" (the application must trust {SCHEME_HEADER}, also from its own host)"
-        # If another proxy terminates TLS, a good release may begin to rely on that proxy's own header.
-        if scheme_of(first) == "http" and scope is not CheckScope.ASSETS:
-            return ProbeResult(warning=f"{page.subject} {problem}", page=page)
-    return ProbeResult(page=page._replace(fault=fault, problem=problem))
+def _failure(page: Page, problem: str, ignorable: tuple[str, ...]) -> ProbeResult:
+    advice = "" if host_in(page.check) else " (--check http://HOST/PATH sends another)"
+    return ProbeResult(f"{page.subject} {problem} for the Host {page.host}{advice}", ignorable=ignorable)
 
 
-def _kind_of_loop(last: LastHop) -> RedirectFault:
+def _loop_failure(page: Page, last: LastHop) -> ProbeResult:
+    problem = f"redirects in a loop at {shown_path(last.request.path)}"
     if scheme_of(last.request) == "https" and last.response.header("location").startswith("https:"):
-        return RedirectFault.HTTPS_LOOP
-    later_paths = last.paths[MAX_REDIRECTS // 2 :]  # the first redirects may have other reasons
-    if later_paths and all(len(path) < len(following) for path, following in pairwise(later_paths)):
-        return RedirectFault.GROWING_PATH
-    if last.paths[-1] == last.paths[-2] != last.paths[0]:
-        return RedirectFault.LOOP_AT_OTHER_PATH
-    return RedirectFault.LOOP
+        problem += f" (the application must trust {SCHEME_HEADER}, also from its own host)"
+    # Ignoring any redirect ends the loop. A path that repeats is part of the loop, and "/" would ignore all.
+    targets = last.paths[1:]
+    repeated = max(targets, key=lambda path: (path != "/", targets.count(path)))
+    return _failure(page, problem, narrowest_prefixes([repeated]))
 
 
-def _load_assets(page: Page, document: LastHop) -> PageCheck:
+def _load_assets(page: Page, document: LastHop, skips: Skips) -> PageCheck:
     from gossip.deploy_host.page_assets import find_links  # other checks need no HTML parser
 
-    links, other_hosts = find_links(document.request, document.response.html)
-    assets = []
+    found, other_hosts = find_links(document.request, document.response.html)
+    links, skipped = [], []
+    for link in found:
+        if reason := skips.reason(link.request.path, page.path if link.is_relative else None):
+            skipped.append((link.request.path, reason))
+        else:
+            links.append(link)
     checked = links[:MAX_ASSETS]
     responses: list[Response] = []
     for start in range(0, len(checked), PARALLEL_ASSETS):
         responses += yield [link.request for link in checked[start : start + PARALLEL_ASSETS]]
+    loaded, problems = [], {}
     for link, response in zip(checked, responses, strict=True):
-        last = yield from follow(link.request, response)
+        last = yield from follow(link.request, response, skips)
         if last.ending is Ending.OTHER_HOST:
             other_hosts += filter(None, [last.other_host])
+        elif last.ending is Ending.SKIPPED:
+            skipped += last.skipped
+        elif problem := _asset_problem(link, last):
+            problems[link.request.path] = problem
         else:
-            assets.append(Asset(link.request.path, last.response.status, _asset_problem(link, last)))
-    warning = ""
-    if len(links) > MAX_ASSETS:
-        warning = f"{page.subject} has {len(links)} assets: only {MAX_ASSETS} were checked"
-    elif not document.response.is_complete:
-        warning = f"{page.subject} was not read to its end, so some assets may be unchecked"
-    return ProbeResult(
-        warning=warning, page=page._replace(assets=tuple(assets), other_hosts=tuple(other_hosts))
-    )
+            loaded.append(link.request.path)
+    for path, problem in problems.items():
+        return _failure(
+            page, f"needs {shown_path(path)}, which {problem}", narrowest_prefixes(problems, loaded)
+        )
+    page = page._replace(assets=len(loaded), other_hosts=tuple(other_hosts), skipped=tuple(skipped))
+    return ProbeResult(warning=_limit_warning(page, len(links), document.response), page=page)
+
+
+def _limit_warning(page: Page, links: int, response: Response) -> str:
+    if links > MAX_ASSETS:
+        return f"{page.subject} has more than {MAX_ASSETS} assets: only {MAX_ASSETS} were checked"
+    if not response.is_complete:
+        return f"{page.subject} was not read to its end, so some assets may be unchecked"
+    return ""
 
 
 def _asset_problem(link: "Link", last: LastHop) -> str:

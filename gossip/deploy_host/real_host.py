@@ -24,13 +24,14 @@ from gossip.deploy.host import (
     ProbeResult,
 )
 from gossip.deploy.outcome import NOT_CONFIRMED
+from gossip.deploy.skips import Skips
 from gossip.deploy_host import service_probe
 from gossip.deploy_host.child_command import ChildCommand, is_output_closed
 from gossip.deploy_host.reminder import Reminder
 from gossip.drain.holds import owner_event
 from gossip.drain.targets import Endpoint
-from gossip.errors import GossipError
-from gossip.ipc.client import BroadcastTimeoutError, Client
+from gossip.errors import CommandFailedError, GossipError
+from gossip.ipc.client import BroadcastTimeoutError, Client, CommandRefusedError
 from gossip.ipc.query_bodies import SendQuery
 from gossip.serf.tags import is_balancer
 from gossip.system.signals import SIGNALLED
@@ -38,6 +39,8 @@ from gossip.text.escape import one_line
 from gossip.wire.address import unpack_address
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+PERMISSION_DENIED = "permission denied"
+"""How the agent's error begins if this user may not change anything. Serf's protocol has no error codes."""
 T = TypeVar("T")
 
 
@@ -83,6 +86,11 @@ class RealHost:
         """Return the result of `procedure`, which uses this host."""
         with self._reminder:
             return run_blocking(procedure)
+
+    def require_permission(self) -> None:
+        """Raise `CommandFailedError` at once if the agent would refuse this user's changes."""
+        if os.geteuid() != 0:
+            run_blocking(self.change_tags({}, (), wait=False))
 
     def handle_signals(self) -> None:
         """Raise `Interrupted` on the first signal. While the command runs, pass signals on to it instead."""
@@ -177,12 +185,19 @@ class RealHost:
         return responses
 
     async def probe(
-        self, endpoint: Endpoint, check: str, headers: Headers, wait: float, scope: CheckScope
+        self, endpoint: Endpoint, check: str, headers: Headers, wait: float, scope: CheckScope, skips: Skips
     ) -> ProbeResult:
         """Return whether `endpoint` is ready."""
         is_own = endpoint[0] == self._advertised_host
         return service_probe.probe(
-            endpoint, check, headers, wait, scope=scope, is_own=is_own, while_waiting=self._stay_connected
+            endpoint,
+            check,
+            headers,
+            wait,
+            scope=scope,
+            skips=skips,
+            is_own=is_own,
+            while_waiting=self._stay_connected,
         )
 
     def _stay_connected(self) -> None:
@@ -216,13 +231,20 @@ class RealHost:
 
     @contextmanager
     def _connected(self) -> Iterator[Client]:
-        """Yield the connection to the agent. Drop it after any exception: a request may be half done."""
+        """Yield the connection to the agent. Drop it after any exception: a request may be half done.
+
+        Raises:
+            AgentLostError: the request has failed, and may be repeated.
+            CommandFailedError: this user may not make the request. That ends the command.
+        """
         try:
             yield self._client or self._connect()
         except BaseException as error:
             if self._client is not None:
                 self._client.close()
                 self._client = None
+            if isinstance(error, CommandRefusedError) and str(error).startswith(PERMISSION_DENIED):
+                raise CommandFailedError(one_line(str(error))) from None
             if isinstance(error, GossipError):
                 raise AgentLostError(one_line(str(error))) from None
             raise

@@ -10,11 +10,12 @@ from typing import cast
 
 from gossip.deploy.host import CheckScope, Headers, ProbeResult
 from gossip.deploy.page import Page, shown_path
+from gossip.deploy.skips import NO_SKIPS, Skips
 from gossip.deploy.steps import PROBE_INTERVAL
 from gossip.deploy_host.http_response import Response, parse_response
 from gossip.deploy_host.page_check import PageCheck, check_page
 from gossip.deploy_host.redirects import Requests, Responses
-from gossip.deploy_host.service_socket import connect, listeners
+from gossip.deploy_host.service_socket import connect, is_local, listeners
 from gossip.drain.targets import Endpoint
 from gossip.errors import os_reason
 from gossip.system.http_check import (
@@ -58,6 +59,7 @@ def probe(
     seconds: float = 0.0,
     *,
     scope: CheckScope = CheckScope.REDIRECTS,
+    skips: Skips = NO_SKIPS,
     is_own: bool = False,
     while_waiting: Callable[[], None] = lambda: None,
 ) -> ProbeResult:
@@ -70,22 +72,26 @@ def probe(
         headers: those of the load balancers' health check.
         seconds: how long the response may take. It gets at least `RESPONSE_TIMEOUT`.
         scope: what else to request. All requests go to the address that has accepted the first.
+        skips: what to leave out of that.
         is_own: whether `endpoint` has the address that this host advertises.
         while_waiting: called before each further connection, until the response arrives.
     """
     connection = connect(endpoint, is_own=is_own)
     if connection is None:
-        return ProbeResult(f"nothing accepts connections at {host_port(*endpoint)}")
+        is_behind_nat = is_own and not is_local(endpoint[0])
+        return ProbeResult(
+            f"nothing accepts connections at {host_port(*endpoint)}", is_behind_nat=is_behind_nat
+        )
     with connection:
         if not check:
             return ProbeResult()
         request = CheckRequest(endpoint, check, dict(headers))
         page = Page(check, f"GET {request.path} at {host_port(*endpoint)}", request.headers["Host"])
-        return _request(connection, request, page, scope, _Wait(seconds, while_waiting))
+        return _request(connection, request, page, scope, skips, _Wait(seconds, while_waiting))
 
 
 def _request(
-    connection: socket.socket, sent: CheckRequest, page: Page, scope: CheckScope, wait: _Wait
+    connection: socket.socket, sent: CheckRequest, page: Page, scope: CheckScope, skips: Skips, wait: _Wait
 ) -> ProbeResult:
     """Send the check's request over `connection`, judge its status, and fill in `page`."""
     subject = page.subject
@@ -110,9 +116,9 @@ def _request(
     if response.status not in PASSING:
         return _rejection(subject, response.status, sent.headers["Host"])
     if scope is CheckScope.FIRST_RESPONSE:
-        return ProbeResult()
+        return ProbeResult(status=response.status)
     page = page._replace(host=sent.headers["Host"])
-    result = _load_page(subject, check_page(page, sent, response, scope), client, wait)
+    result = _load_page(subject, check_page(page, sent, response, scope, skips), client, wait)
     return result._replace(warning="; ".join(filter(None, (result.warning, host_warning))))
 
 
@@ -244,11 +250,10 @@ def _describe(error: OSError) -> str:
 
 
 def _rejection(subject: str, status: int, host: str) -> ProbeResult:
+    problem = f"{subject} returns {status}"
     if status == 400:  # how Django rejects a host name
-        return ProbeResult(
-            f"{subject} returns 400 for the Host {host} (--check http://HOST/PATH sends another)"
-        )
-    return ProbeResult(f"{subject} returns {status}")
+        problem += f" for the Host {host} (--check http://HOST/PATH sends another)"
+    return ProbeResult(problem, status=status)
 
 
 def listening_sockets(endpoint: Endpoint) -> frozenset[str]:

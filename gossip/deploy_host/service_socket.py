@@ -24,7 +24,7 @@ def _addresses(endpoint: Endpoint, *, is_own: bool) -> Iterator[Endpoint]:
     Such a host often cannot reach the address that it advertises.
     """
     yield endpoint
-    if is_own and not _is_local(endpoint[0]):
+    if is_own and not is_local(endpoint[0]):
         for address, _ in listeners(endpoint[1]):
             if address.is_unspecified:
                 yield "127.0.0.1" if address.version == 4 else "::1", endpoint[1]
@@ -32,7 +32,8 @@ def _addresses(endpoint: Endpoint, *, is_own: bool) -> Iterator[Endpoint]:
                 yield str(address), endpoint[1]
 
 
-def _is_local(host: str) -> bool:
+def is_local(host: str) -> bool:
+    """Return whether this network namespace has the address `host`."""
     with suppress(OSError), socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as unused:
         unused.bind((host, 0))
         return True

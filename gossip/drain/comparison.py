@@ -12,14 +12,17 @@ property.
 """
 
 from math import log
-from typing import NamedTuple
 
 from msgspec import Struct
 
-MIN_EXCESS = 0.02
-"""The amount by which a failure rate must exceed that of a baseline, however many attempts there are."""
-MIN_BASELINE = 10
-"""Attempts below which a baseline is too small to be compared with."""
+from gossip.drain.thresholds import (
+    ASSUMED_ATTEMPTS,
+    ASSUMED_FAILURES,
+    DEFAULT_CONFIDENCE,
+    MIN_BASELINE,
+    MIN_EXCESS,
+    Confidence,
+)
 
 
 class Attempts(Struct, frozen=True, array_like=True, gc=False):
@@ -45,18 +48,8 @@ class Attempts(Struct, frozen=True, array_like=True, gc=False):
         return 2 * self.failed > self.total
 
 
-class Confidence(NamedTuple):
-    """How much evidence a caller needs."""
-
-    false_alarms: float  # the accepted probability that one comparison blames a server for bad luck
-    min_failed: int  # fewer failures are never enough
-
-
 NO_ATTEMPTS = Attempts()
-DEFAULT_CONFIDENCE = Confidence(1e-4, 5)
-"""For a question that is repeated for minutes, as during a deploy."""
-ASSUMED_BASELINE = Attempts(100, 25)
-"""Replaces the baselines if both are too small. An application may well have one broken page in four."""
+ASSUMED_BASELINE = Attempts(ASSUMED_ATTEMPTS, ASSUMED_FAILURES)
 
 
 def is_clearly_worse(

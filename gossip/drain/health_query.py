@@ -17,7 +17,7 @@ ONLY_BACKENDS = b"backends"
 ROUTING = b"routing"
 """The payload of a `HEALTH` query that wants a summary of the routes and the protected paths instead."""
 NOTES = b"notes"
-"""The payload of a `HOST_HEALTH` query that wants `HostNotes` instead. Older releases ignore the payload."""
+"""The payload of a `HOST_HEALTH` query that wants `HostNotes` instead."""
 FACTS = b"facts"
 """The payload of a `HOST_HEALTH` query that wants the facts about recent traffic instead."""
 MAX_RESPONSE_BYTES = 800
@@ -57,6 +57,14 @@ def balancer_failed_text(name: str) -> str:
     return f"load balancer {name} has failed"
 
 
+def first_line(line: HealthLine, highlight: str = "") -> str:
+    """Return a text such as "OK: web: 2 of 2 servers healthy, but 4xx rose from 0% to 69% in web"."""
+    text = f"{line.severity.upper()}: {line.text}"
+    if not highlight:
+        return text
+    return f"{text}, but {highlight}" if line.severity is Severity.OK else f"{text}; {highlight}"
+
+
 def percent(ratio: float) -> str:
     """Return a `ratio` from 0 to 1 as "33%" or "0.1%"."""
     return f"{ratio:.0%}" if ratio >= 0.01 else f"{100 * ratio:.1g}%"
@@ -92,13 +100,19 @@ def encode_notes(notes: HostNotes) -> bytes:
     return _those_that_fit([*lines, *(_encode("note", text) for text in notes.texts)])
 
 
-def encode_facts(texts: Iterable[str]) -> bytes:
-    """Return a response with those facts that fit into `MAX_RESPONSE_BYTES`."""
-    return _those_that_fit(_encode("fact", text) for text in texts)
+def encode_facts(texts: Iterable[str], highlight: str = "") -> bytes:
+    """Return a response with a `highlight` for the first line, and the facts that fit next to it."""
+    lines = [_encode("highlight", highlight)] if highlight else []
+    return _those_that_fit([*lines, *(_encode("fact", text) for text in texts)])
+
+
+def decode_highlight(payload: bytes) -> str:
+    """Return the highlight in a response with facts, or ""."""
+    return next((text for word, _, text in _decode(payload) if word == "highlight"), "")
 
 
 def decode_facts(payload: bytes) -> list[str]:
-    """Return the facts of a response. The response of an older load balancer has none."""
+    """Return the facts of a response."""
     return [text for word, _, text in _decode(payload) if word == "fact"]
 
 

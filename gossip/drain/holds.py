@@ -15,7 +15,7 @@ The ID of a deploy ends with the name of its release, if it has one: ``hold.k3x9
 failed hold has a second tag with the reason, such as ``why.k3x9ab = the command exited with 1``.
 
 A deploy that has failed only because of a health check leaves a *fallback*: its servers may serve while their
-backend has no other server. Such a hold has the claim number 0, which earlier versions keep and ignore.
+backend has no other server. Such a hold has the claim number 0.
 
 ``gossip drain`` begins with draining, and stays in running until ``gossip undrain``. Load balancers send no
 requests to the targets in the phases draining, running and failed. While a whole service is held in these
@@ -32,9 +32,12 @@ from msgspec.structs import replace
 
 from gossip.drain.protocol import in_name, out_name
 from gossip.serf.tags import HOLD, SERVICE
+from gossip.text.shell import command_line
 
 REASON = "why."
 """The prefix of the tag that says why a deploy has failed. The hold's ID follows, without the release."""
+EXEMPT = "exempt."
+"""The prefix of the tag with `Hold.exempt`. The hold's ID follows, without the release."""
 RELEASE_SEPARATOR = ":"
 ROLE_PREFIX = "@"
 """Marks a target that is a role tag. It stands for the server that the member has by its role and port."""
@@ -113,6 +116,7 @@ class Hold(Struct, frozen=True):
     claim: int = 1
     keeps_serving: bool = False  # the owner has announced that a target has no server to replace it
     reason: str = ""  # why the deploy has failed, if that is known
+    exempt: tuple[str, ...] = ()  # the services without a default check (`gossip.deploy.default_check`)
 
     @property
     def release(self) -> str:
@@ -132,9 +136,10 @@ class Hold(Struct, frozen=True):
 
     @property
     def tags(self) -> dict[str, str]:
-        """The hold's tag, and the tag with its reason if it has one."""
-        reason = {_reason_tag(self.id): self.reason} if self.reason else {}
-        return {self.tag: self.value, **reason}
+        """The hold's tag, and the tags with its reason and its exempt services if it has any."""
+        details = {REASON: self.reason, EXEMPT: " ".join(self.exempt)}
+        tags = {_detail_tag(prefix, self.id): value for prefix, value in details.items() if value}
+        return {self.tag: self.value, **tags}
 
     @property
     def is_waiting(self) -> bool:
@@ -169,9 +174,10 @@ class Hold(Struct, frozen=True):
     @property
     def end_command(self) -> str:
         """The command that ends the hold. An operator must run it on the member's host."""
-        force = " --force" if self.is_in_progress else ""
+        force = ["--force"] if self.is_in_progress else []
         named = () if any(target.is_role for target in self.targets) else self.targets
-        return f"gossip undrain{force}" + "".join(f" --service {target}" for target in named)
+        services = [word for target in named for word in ("--service", target)]
+        return command_line("gossip", "undrain", *force, *services)
 
     def includes(self, target: Target) -> bool:
         """Return whether the hold covers every server of `target`."""
@@ -225,15 +231,15 @@ def holds_in(tags: Mapping[str, str]) -> list[Hold]:
     holds = []
     for tag, value in tags.items():
         if tag.startswith(HOLD) and (hold := _parse(tag.removeprefix(HOLD), value)) is not None:
-            reason = tags.get(_reason_tag(hold.id))
-            holds.append(replace(hold, reason=reason) if reason else hold)
+            reason, exempt = (tags.get(_detail_tag(prefix, hold.id), "") for prefix in (REASON, EXEMPT))
+            holds.append(replace(hold, reason=reason, exempt=tuple(exempt.split())))
     return sorted(holds, key=lambda hold: (hold.since, hold.id))
 
 
 def with_holds(tags: Mapping[str, str], holds: Iterable[Hold]) -> dict[str, str]:
     """Return `tags` with exactly these holds, and with the tag of each service renamed as they require.
 
-    A service that an earlier version of ``gossip drain`` has renamed has no hold, and keeps its name.
+    A service that was drained without room for a hold keeps its name.
     """
     before, after = holds_in(tags), list(holds)
     replaced = {tag for hold in before for tag in hold.tags}
@@ -265,8 +271,8 @@ def advertised(tags: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-def _reason_tag(hold_id: str) -> str:
-    return REASON + hold_id.partition(RELEASE_SEPARATOR)[0]
+def _detail_tag(prefix: str, hold_id: str) -> str:
+    return prefix + hold_id.partition(RELEASE_SEPARATOR)[0]
 
 
 @lru_cache(maxsize=1024)

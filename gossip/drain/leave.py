@@ -8,18 +8,31 @@ just left, because it may be restarting.
 A load balancer responds within a few seconds, even if requests are still in flight. The agent then
 queries that load balancer again, so that those requests get the whole `leave_timeout`.
 
+A leave may also have a *longer timeout*, which applies only while other servers do the member's work. A
+backend's only server does not get that time: one open WebSocket would keep all other clients waiting.
+
 A confirmed drain lasts for `RELEASE_TIME`. Later, the load balancer may use the server again as its last
 server. So if another load balancer has kept the agent waiting for longer, the confirmation must be repeated.
 
-A load balancer that is managed by Serf event handlers, or that runs an earlier version, has only the tag
-``role=lb`` and cannot respond. Its scripts run after the member has left, once Serf has coalesced events for
-one to three seconds. The agent therefore waits for `SCRIPT_TIME` after its leave broadcast.
+A load balancer that is managed by Serf event handlers has only the tag ``role=lb`` and cannot respond. Its
+scripts run after the member has left, once Serf has coalesced events for one to three seconds. The agent
+therefore waits for `SCRIPT_TIME` after its leave broadcast.
 """
 
 from collections.abc import Iterable, Sequence
 
 from gossip.drain import protocol
-from gossip.drain.protocol import CUT, DRAIN, DRAINED, NOT_MINE, QUERY_TIMEOUT, RELEASE_TIME, SCRIPT_TIME, TAG
+from gossip.drain.protocol import (
+    COVERED,
+    CUT,
+    DRAIN,
+    DRAINED,
+    NOT_MINE,
+    QUERY_TIMEOUT,
+    RELEASE_TIME,
+    SCRIPT_TIME,
+    TAG,
+)
 from gossip.serf.effects import Effect, MemberFailed, MemberJoined, MemberLeft
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.queries import QueryRequest
@@ -36,11 +49,12 @@ class LeaveProgress:
     Attributes:
         pending: The load balancers to wait for.
         busy: The load balancers that have responded, but have not drained the member's servers.
-        deadline: The time at which the leave broadcast must begin.
         script_time: Seconds to wait after the start of the leave broadcast.
     """
 
-    def __init__(self, members: Sequence[SerfMember], timeout: float, now: float) -> None:
+    def __init__(
+        self, members: Sequence[SerfMember], timeout: float, now: float, longer_timeout: float = 0.0
+    ) -> None:
         """Begin a leave that may take `timeout` seconds. The first of `members` is the one that leaves."""
         me, *others = members
         # A leaving load balancer still responds, and its HAProxy may keep running during a restart.
@@ -52,9 +66,17 @@ class LeaveProgress:
         has_scripts = any(protocol.is_script_balancer(member.tags) for member in alive)
         is_balancer = me.tags.get(protocol.ROLE) == protocol.BALANCER
         self.script_time = SCRIPT_TIME if has_scripts and not is_balancer else 0.0
-        self.deadline = now + timeout - self.script_time
+        self._deadline = now + timeout - self.script_time
+        self._later_deadline = now + max(timeout, longer_timeout) - self.script_time
+        self._covered: set[str] = set()  # the load balancers that need none of the member's servers
         self._query_timeout = min(QUERY_TIMEOUT, timeout)
         self.next_query_at = self._round_began = now
+
+    @property
+    def deadline(self) -> float:
+        """The time at which the leave broadcast must begin. Each input can move it, even into the past."""
+        is_covered = bool(self.pending) and self.pending <= self._covered
+        return self._later_deadline if is_covered else self._deadline
 
     def due_query(self, now: float) -> QueryRequest | None:
         """Return the query to send now, if any."""
@@ -79,6 +101,10 @@ class LeaveProgress:
             self.busy.add(balancer)
         if payload == DRAINED:
             self._confirmed_at[balancer] = now
+        if payload == DRAINED or payload.endswith(COVERED):
+            self._covered.add(balancer)
+        else:
+            self._covered.discard(balancer)
         has_requests = payload.startswith(CUT)
         if not has_requests:
             self._finish_round_for(balancer, now)

@@ -1,8 +1,7 @@
 """Releases: the name that ``gossip deploy --release`` gives to what a host's services run.
 
-The name travels in two places. It is a part of the deploy's ID (`gossip.drain.holds.Hold.release`), which
-earlier versions relay and store without interpreting it. Once the deploy has changed a service, the name is
-also the value of a tag::
+The name travels in two places. It is a part of the deploy's ID (`gossip.drain.holds.Hold.release`). Once
+the deploy has changed a service, the name is also the value of a tag::
 
     rel.shop = v42
 
@@ -14,7 +13,6 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple, Protocol
 
-from gossip.drain.baselines import baseline_tags
 from gossip.drain.holds import RELEASE_SEPARATOR, Hold, Phase, Target, holds_in
 from gossip.errors import ConfigError
 
@@ -105,11 +103,6 @@ def with_release(tags: Mapping[str, str], targets: Iterable[Target], name: str) 
     return others | changed if name else others
 
 
-def lasting_tags(tags: Mapping[str, str]) -> dict[str, str]:
-    """Return the tags that describe the installed releases. They outlast a reboot."""
-    return release_tags(tags) | baseline_tags(tags)
-
-
 def deploy_tags(tags: Mapping[str, str]) -> dict[str, str]:
     """Return the tags that deploys and drains have added. They outlast the agent's reloads and restarts."""
-    return lasting_tags(tags) | {tag: value for hold in holds_in(tags) for tag, value in hold.tags.items()}
+    return release_tags(tags) | {tag: value for hold in holds_in(tags) for tag, value in hold.tags.items()}

@@ -4,7 +4,7 @@ A *body* is the msgpack map that follows a message's header. The agent and the c
 body from the same class declaration (see `gossip.ipc.schema`), so they always agree on its format.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Annotated, Self
 
 from gossip.errors import RemoteProtocolError
@@ -167,11 +167,6 @@ class StreamEvent(Body):
 
     event: str
     fields: Fields
-
-    @classmethod
-    def about_members(cls, event: str, members: Iterable[Member]) -> Self:
-        """Build a ``member-join``, ``-leave``, ``-failed``, ``-update`` or ``-reap`` event."""
-        return cls(event, {"Event": event, "Members": [member.to_fields() for member in members]})
 
     @classmethod
     def from_fields(cls, fields: Fields) -> Self:

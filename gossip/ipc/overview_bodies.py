@@ -104,6 +104,7 @@ class HoldEvent(Body):
     phase: Annotated[str, IpcField("Phase", TEXT)]
     text: Annotated[str, IpcField("Text", TEXT)]
     is_incomplete: Annotated[bool, IpcField("Incomplete", FLAG)] = False
+    services: Annotated[tuple[str, ...], IpcField("Services", TEXTS)] = ()
 
 
 class Overview(Body):

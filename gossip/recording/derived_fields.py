@@ -1,6 +1,6 @@
 """The fields of a node that only speed it up, because they follow from its other fields.
 
-A recorded state omits them, so that recordings of versions without them still replay exactly.
+A recorded state omits them, so that a change of such a field does not affect the replay of a recording.
 """
 
 from collections.abc import Iterable

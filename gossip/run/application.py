@@ -9,7 +9,7 @@ from gossip.system.signals import exit_code_of, signal
 
 SHELL_EXIT_TIMEOUT = 1.0
 """Seconds to wait for a shell to die of SIGTERM. An interactive shell ignores that signal."""
-SHELL_POLL_INTERVAL = 0.002
+EXIT_POLL_INTERVAL = 0.002
 
 
 class Application:
@@ -79,7 +79,8 @@ class Application:
         for pid, ending in recipients.shells:
             send_signal(pid, ending)
             if ending == signal.SIGTERM:
-                _wait_for_exit(pid)  # or the dying shell could still collect the server's exit code
+                # The dying shell could otherwise still collect the server's exit code.
+                wait_for_exit(pid, time.monotonic() + SHELL_EXIT_TIMEOUT)
         for pid in recipients.programs:
             send_signal(pid, self._stop_signal)
         self._programs.update(recipients.programs)
@@ -113,10 +114,10 @@ def _send_as_owner(pid: int, number: int) -> None:
         return
 
 
-def _wait_for_exit(pid: int) -> None:
-    deadline = time.monotonic() + SHELL_EXIT_TIMEOUT
+def wait_for_exit(pid: int, deadline: float) -> None:
+    """Wait until the process has exited, or until the monotonic time `deadline`."""
     while is_running(pid) and time.monotonic() < deadline:
-        time.sleep(SHELL_POLL_INTERVAL)
+        time.sleep(EXIT_POLL_INTERVAL)
 
 
 def _is_child(pid: int) -> bool:

@@ -10,6 +10,7 @@ import time
 from gossip.run import actions, reports
 from gossip.run.agent_process import AgentProcess
 from gossip.run.application import Application
+from gossip.run.container import ends_container, stop_handlers
 from gossip.run.free_memory import free_memory
 from gossip.run.health_marker import HealthMarker
 from gossip.run.log_lines import LogWriter
@@ -51,6 +52,8 @@ class Parent:
             if self._is_for_supervisor(received):
                 self._perform(self._supervisor.handle_signal(received.si_signo, time.monotonic()))
             self._perform(self._supervisor.handle_timeout(time.monotonic()))
+        if ends_container():
+            stop_handlers()
         return self._exit_code
 
     def _wait_for_signal(self) -> "signal.struct_siginfo":

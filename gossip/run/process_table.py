@@ -6,26 +6,28 @@ import os
 from gossip.run.recipients import Process
 from gossip.system.kernel_files import process_fields, read_file
 
-_STATE, _PARENT, _IGNORED, _CAUGHT = 0, 1, 30, 31
+_STATE, _PARENT, _SESSION, _IGNORED, _CAUGHT = 0, 1, 3, 30, 31
 """Indexes into `process_fields`."""
 
 
-def read_processes(root: int) -> list[Process]:
-    """Return the process `root` and its descendants. Without /proc, the list is empty.
-
-    Pipes are read only for shells and their commands, because only those form pipelines.
-    """
+def read_tree(root: int) -> list[Process]:
+    """Return the process `root` and its descendants, without their pipes. The list is empty without /proc."""
     processes = []
-    shells = set()
     for pid, fields in _descendants(root).items():
         arguments = read_file(f"/proc/{pid}/cmdline").split("\0")
-        process = Process(pid, int(fields[_PARENT]), arguments, int(fields[_CAUGHT]), int(fields[_IGNORED]))
-        if process.is_shell:
-            shells.add(pid)
+        parent, caught, ignored = int(fields[_PARENT]), int(fields[_CAUGHT]), int(fields[_IGNORED])
+        processes.append(Process(pid, parent, arguments, caught, ignored, session=int(fields[_SESSION])))
+    return processes
+
+
+def read_processes(root: int) -> list[Process]:
+    """Return `read_tree` with the pipes of shells and their commands. Only those form pipelines."""
+    processes = read_tree(root)
+    shells = {process.pid for process in processes if process.is_shell}
+    for process in processes:
         if process.is_shell or process.parent in shells:
-            files = _open_files(pid)
+            files = _open_files(process.pid)
             process.input_pipe, process.output_pipe = _pipe(files, "0"), _pipe(files, "1")
-        processes.append(process)
     return processes
 
 

@@ -27,6 +27,7 @@ class Process:
         ignored: int = 0,
         input_pipe: str | None = "",
         output_pipe: str | None = "",
+        session: int = 0,
     ) -> None:
         self.pid = pid
         self.parent = parent
@@ -35,14 +36,20 @@ class Process:
         self.ignored = ignored
         self.input_pipe = input_pipe
         self.output_pipe = output_pipe
+        self.session = session
 
     @property
-    def is_shell(self) -> bool:
-        """Whether the process is a shell. For a script, the first argument is the script's interpreter."""
+    def program(self) -> str:
+        """The program's name. For a script, that is the script's interpreter."""
         names = [argument.rpartition("/")[2].removeprefix("-") for argument in self.arguments[:2]]
         if names[:1] == ["busybox"]:
             del names[0]
-        return bool(names) and names[0] in SHELLS
+        return names[0] if names else ""
+
+    @property
+    def is_shell(self) -> bool:
+        """Whether the process is a shell."""
+        return self.program in SHELLS
 
     def has_trap(self, number: int) -> bool:
         """Return whether this shell has a trap for a signal. Shells catch SIGINT even without a trap."""

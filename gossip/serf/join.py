@@ -130,7 +130,7 @@ class Join:
         *,
         has_one_off_seeds: bool,
     ) -> None:
-        """Without `has_one_off_seeds`, a command's seeds count as configured, as in older recordings."""
+        """Without `has_one_off_seeds`, which needs `check_names`, a command's seeds count as configured."""
         self._has_one_off_seeds = has_one_off_seeds
         self._seeds = seeds
         self._roster = roster

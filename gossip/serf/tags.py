@@ -19,6 +19,8 @@ HOLD = "hold."
 """The prefix of the tag of a deploy or a drain (see `gossip.drain.holds`). The hold's ID follows."""
 DRAIN_VERSION = "lb_drain"
 """The tag of a load balancer that answers drain queries. Its value is the version of that protocol."""
+SUPERVISED = "lb_run"
+"""The tag of a host under ``gossip run``, whose application never starts without its agent."""
 ROLE, BALANCER_ROLE = "role", "lb"
 """The tag and the value that mark any load balancer, such as Serf with event handlers."""
 REMEMBERED_TAGS = 4096

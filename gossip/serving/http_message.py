@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping
+from contextlib import suppress
 from http import HTTPStatus
 
+import msgspec
 from msgspec import Struct
+from msgspec.structs import asdict
 
 from gossip.serving.batches import collect_in_batches
 
@@ -25,6 +28,8 @@ class Request(Struct, frozen=True):
     query: str = ""
     body: bytes = b""
     headers: Mapping[str, str] = {}
+    is_public: bool = False
+    """Whether the client's address is outside the private networks."""
 
 
 class Response(Struct, frozen=True):
@@ -51,7 +56,10 @@ def as_json(value: object, status: HTTPStatus = HTTPStatus.OK) -> Response:
 
 
 async def encode_json(value: object, separators: tuple[str, str] = (", ", ": ")) -> bytes:
-    """Encode `value` as `json.dumps` does, without blocking the event loop if a field is a long list."""
+    """Encode `value` as `json.dumps` does, without blocking the event loop if a field is a long list.
+
+    `value`, its fields and their items may be structs, in which `separators` do not apply.
+    """
     return "".join(await collect_in_batches(_json_parts(value, separators))).encode()
 
 
@@ -61,14 +69,25 @@ async def as_long_json(value: object) -> Response:
 
 
 def _json_parts(value: object, separators: tuple[str, str]) -> Iterator[str]:
-    encode, (comma, colon) = json.JSONEncoder(separators=separators).encode, separators
+    encoder = json.JSONEncoder(separators=separators, default=msgspec.to_builtins)
+    comma, colon = separators
+
+    def encode(part: object) -> str:
+        # msgspec is ten times as fast. But a name that is not ASCII needs the standard library's escapes.
+        if isinstance(part, Struct):
+            with suppress(UnicodeError):
+                return msgspec.json.encode(part).decode("ascii")
+        return encoder.encode(part)
+
+    if isinstance(value, Struct):
+        value = asdict(value)
     if not isinstance(value, dict):
         yield encode(value)
         return
     yield "{"
     for position, (key, field) in enumerate(value.items()):
         yield f"{comma if position else ''}{encode(str(key))}{colon}"
-        if isinstance(field, list):
+        if isinstance(field, list | tuple):
             yield "["
             yield from ((comma if index else "") + encode(item) for index, item in enumerate(field))
             yield "]"

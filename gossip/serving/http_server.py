@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from gossip.serving.connection_limits import ConnectionLimits, ConnectionSlot
 from gossip.serving.http_message import Handler, Request, Response, Routes, error_response
-from gossip.serving.listener import RpcListener, serve_clients
+from gossip.serving.listener import RpcListener, is_public_client, serve_clients
 from gossip.serving.log.rate_limit import LogRateLimiter
 
 if TYPE_CHECKING:
@@ -192,7 +192,8 @@ class _Connection:
                 )
         path, _, query = head.target.decode("ascii", "replace").partition("?")
         headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in head.headers}
-        return Request(head.method.decode("ascii", "replace"), path, query, body, headers)
+        method = head.method.decode("ascii", "replace")
+        return Request(method, path, query, body, headers, is_public_client(self._stream))
 
     async def _next_event(self) -> h11.Event | type[h11.NEED_DATA] | type[h11.PAUSED]:
         while True:

@@ -17,6 +17,7 @@ from gossip.serving.connection_limits import ConnectionLimits, ConnectionSlot, s
 from gossip.serving.endpoint import Endpoint
 from gossip.serving.log.exceptions import BugReporter
 from gossip.serving.resolve import resolve
+from gossip.system.private_networks import is_private
 from gossip.wire.address import Address
 
 BACKLOG = 64
@@ -98,6 +99,17 @@ async def serve_clients(
                 nursery.start_soon(serve_one, stream, slot)
     finally:
         listener.close()
+
+
+def is_public_client(stream: trio.SocketStream) -> bool:
+    """Return whether the client may be on the internet. A client on this host may use any local address."""
+    if stream.socket.family == socket.AF_UNIX:
+        return False
+    try:
+        client, server = stream.socket.getpeername()[0], stream.socket.getsockname()[0]
+    except OSError:  # the client has disconnected, but its requests can still be read
+        return True
+    return client != server and not is_private(client)
 
 
 def _source(stream: trio.SocketStream) -> str:

@@ -190,11 +190,8 @@ def _check_characters(value: object, *, allows_nul: bool) -> None:
 
 def _type_error(item: Declared, value: object, message: str) -> str:
     """Rewrite msgspec's `message` about `value` for users."""
-    reason, _, path = message.partition(" - at `$")
-    if isinstance(item.kind, type) and issubclass(item.kind, Struct):
-        return _nested_type_error(reason, path)
     if item.is_duration:
-        return reason
+        return message
     if isinstance(item.kind, type) and issubclass(item.kind, Enum):
         return f"expected one of {', '.join(item.kind)}, got {quoted(value)}"
     entries = list(value.values()) if isinstance(value, dict) else value

@@ -56,7 +56,6 @@ class Setting(Struct, frozen=True):
     may_be_empty: bool = False  # an empty string is a value; for other settings it means "not set"
     is_secret: bool = False
     is_live: bool = False  # a reload applies it; other settings need a restart
-    warns_on_typo: bool = False  # for settings newer than 0.5.0, which started with any typo of the variable
     allows_setting_names: bool = False  # a key of this table may have the name of a setting
     at_least: float | None = None
     at_most: float | None = None

@@ -20,13 +20,15 @@ from gossip.settings.setting import Declared, Words, settings_of
 from gossip.settings.unsupported import ABSENT_KEYS
 from gossip.system.safe_read import parse_toml
 
-_SERVICE_LINK = re.compile(r"_SERVICE_(HOST|PORT(_\w+)?)$|_PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?$")
-"""Suffixes of the variables that Kubernetes and Docker links set in containers for each service."""
+_SERVICE_LINK = re.compile(
+    r"_SERVICE_(HOST|PORT(_\w+)?)$|_PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?$|_ENV_"
+)
+"""Matches the variables that Kubernetes and Docker links set in containers for each service."""
 _NUMBER = re.compile(r"-?[0-9]{1,18}")
 _MIN_SIMILARITY = 0.8
 """How similar, from 0 to 1, an unknown variable must be to a known variable to count as a typo."""
 _MIN_TYPO_LENGTH = 4
-"""Shorter names do not count as typos: GOSSIP_BIN is more likely a path than a misspelt GOSSIP_BIND."""
+"""A shorter name is no typo and has none. GOSSIP_BIN and GOSSIP_LB_LOGS are more likely paths than typos."""
 
 
 class Source(NamedTuple):
@@ -99,13 +101,12 @@ def environment_source(
     `extra` are further settings that have variables, but are not fields of `kind`.
 
     Raises:
-        ConfigError: an unknown variable looks like a typo of a known variable whose setting lacks
-            `Setting.warns_on_typo`, or two variables of one setting have different values.
-            `foreign_variables` returns all unknown variables.
+        ConfigError: an unknown variable looks like a typo of a known variable, or two variables of one
+            setting have different values.
     """
     variables = _variables(kind, prefix, extra)
-    for name, intended in foreign_variables(kind, environ, prefix, other_prefixes, extra).items():
-        if intended and not variables[intended].setting.warns_on_typo:
+    for name in foreign_variables(kind, environ, prefix, other_prefixes, extra):
+        if intended := _intended_variable(name, variables, prefix):
             raise ConfigError(f"environment variable {name} sets nothing (did you mean {intended}?)")
     given = {name: value for spelling, value in environ.items() if (name := bare(spelling)) in variables}
     for variable, value in given.items():
@@ -148,21 +149,18 @@ def foreign_variables(
     prefix: str,
     other_prefixes: tuple[str, ...] = (),
     extra: Collection[Declared] = (),
-) -> dict[str, str]:
-    """Return the variables that have `prefix` but set nothing, each with the variable that it misspells.
-
-    A variable that misspells none has "". It probably belongs to another program.
-    """
+) -> list[str]:
+    """Return the variables that have `prefix` but set nothing. They may belong to another program."""
     variables = _variables(kind, prefix, extra)
     prefixed = [name for given in environ if (name := bare(given)).upper().startswith(prefix)]
-    return {
-        name: _intended_variable(name, variables, prefix)
-        for name in sorted(prefixed)
+    return [
+        name
+        for name in sorted(set(prefixed))
         if name not in variables
         and name not in FILE_VARIABLES
         and not name.upper().startswith(other_prefixes)
         and not _SERVICE_LINK.search(name)  # an orchestrator sets these for a service
-    }
+    ]
 
 
 def _variables(kind: type[Struct], prefix: str, extra: Iterable[Declared]) -> dict[str, Declared]:
@@ -179,7 +177,10 @@ def _intended_variable(name: str, variables: Mapping[str, Declared], prefix: str
     by_suffix = {known.removeprefix(prefix): item.variables(prefix)[0] for known, item in variables.items()}
     if suffix in by_suffix or len(suffix) < _MIN_TYPO_LENGTH:
         return by_suffix.get(suffix, "")
-    close = difflib.get_close_matches(suffix, by_suffix, n=1, cutoff=_MIN_SIMILARITY)
+    candidates = [
+        key for key, main in by_suffix.items() if len(main.removeprefix(prefix)) >= _MIN_TYPO_LENGTH
+    ]
+    close = difflib.get_close_matches(suffix, candidates, n=1, cutoff=_MIN_SIMILARITY)
     return by_suffix[close[0]] if close else ""
 
 

@@ -12,9 +12,3 @@ ABSENT_KEYS = {
 ABSENT_FLAGS = {
     "--syslog": _SYSLOG,
 }
-
-
-def everything() -> list[tuple[str, str]]:
-    """Return all unsupported keys, then flags (with one dash, as in Serf), each with its alternative."""
-    flags = [(flag.removeprefix("-"), advice) for flag, advice in ABSENT_FLAGS.items()]
-    return [*ABSENT_KEYS.items(), *flags]

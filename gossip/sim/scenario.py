@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Annotated, Literal
 
 import msgspec
+import tomli_w
 from msgspec import Meta, Struct
 
 from gossip.errors import ConfigError, LocalProtocolError
@@ -23,7 +24,6 @@ from gossip.sim.cpu import Machine
 from gossip.sim.network import LONGEST, Conditions, Latency, Seconds
 from gossip.swim.config import SwimConfig
 from gossip.system.safe_read import parse_toml
-from gossip.text.toml_writer import toml_text
 from gossip.wire.keyring import OVERHEAD
 
 MAX_NODES = 4096
@@ -100,7 +100,7 @@ class Scenario(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, om
 
     def text(self) -> str:
         """Return the scenario as TOML."""
-        return toml_text(msgspec.to_builtins(self))
+        return tomli_w.dumps(msgspec.to_builtins(self))
 
     def _expand_one(self, text: str) -> Iterator[str]:
         if text == "*":

@@ -7,8 +7,11 @@ the periodic push/pull, which can take minutes. A load balancer must not route b
    two probes would look like an ordinary silence.
 2. If the silence lasts, the load balancer has been cut off. It keeps pinging.
 3. It starts a push/pull with the first peer that acks.
-4. It probes the members that this peer does not list as alive. A push/pull alone only makes a crashed member
-   a suspect, and does not mention a member that the peer has already forgotten.
+4. It probes the members that this peer does not list as alive, because a push/pull does not mention a member
+   that the peer has already forgotten.
+
+These steps make a crashed member a suspect. If the other members have declared it failed already, they do not
+confirm the suspicion, so that takes its longest time. Meanwhile the health check keeps requests away.
 
 Only load balancers do this, because they are few. If all members did, an outage of the whole network would
 end in a push/pull by every member. The messages are memberlist's ordinary ones, so the peer may be Serf.

@@ -4,6 +4,7 @@ Importing `http.client` would cost more than the whole health check.
 """
 
 import _socket
+from time import monotonic
 
 from gossip.text.host_port import host_port
 
@@ -66,10 +67,13 @@ def read_status(connection: _socket.socket, chunks: list[bytes] | None = None) -
     """Return the status of the response, or None if the response is not HTTP.
 
     This reads until the headers of the final response end, so that the server can finish writing them.
-    All that was read is appended to `chunks`.
+    All that was read is appended to `chunks`. The connection's timeout applies to all reads together.
     """
-    received = b""
+    received, deadline = b"", monotonic() + (connection.gettimeout() or RESPONSE_TIMEOUT)
     while len(received) < MAX_HEAD_BYTES:
+        if (remaining := deadline - monotonic()) <= 0:
+            raise TimeoutError
+        connection.settimeout(remaining)
         data = connection.recv(READ_SIZE)
         if not data and not received:
             raise ConnectionError("the server closed the connection without a response")

@@ -1,16 +1,11 @@
-"""Reads user-supplied text and TOML files within size limits, and reports any problem as a one-line error.
+"""Reads user-supplied text and TOML files within size limits, and reports any problem as a one-line error."""
 
-Editors may save text with byte-order marks, in UTF-16, or with any system's line endings. `decode_text` is
-the only place that handles these variations.
-"""
-
-import codecs
 import os
 import re
 import stat
 from collections.abc import Callable
 from contextlib import suppress
-from io import BufferedReader
+from io import BufferedReader, BytesIO, TextIOWrapper
 from pathlib import Path
 
 from gossip.errors import ConfigError, os_reason
@@ -24,25 +19,17 @@ MAX_KEY_PARTS = 64
 _PART = r"""(?:[\w-]++|"[^"\n]*+"|'[^'\n]*+')[ \t]*+"""
 _DEEP_KEY = re.compile(rf"(?<![\w-])(?:{_PART}\.[ \t]*+){{{MAX_KEY_PARTS}}}")
 _POSITION = re.compile(r"line (\d+), column (\d+)")
-_ENCODINGS = (
-    (codecs.BOM_UTF32_LE, "utf-32"),  # must precede UTF-16, whose BOM is a prefix of this one
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
-_FENCE = re.compile(r"\s*```\w*\n(.*\n)```\s*\Z", re.DOTALL)
-"""Matches a Markdown code fence that was copied along with the text."""
-_BOMS = re.compile("^\ufeff+", re.MULTILINE)
-"""Matches byte-order marks at the start of any line, because concatenated files have several."""
+
+Opener = Callable[[str, int], int]
 
 
-def open_without_blocking(path: Path | str, opener: Callable[[str, int], int] = os.open) -> BufferedReader:
+def open_without_blocking(path: Path | str, opener: Opener = os.open) -> BufferedReader:
     """Open `path` for reading, even if it is a named pipe that has no writer."""
     # `os.fdopen` would leak the descriptor of a directory.
     return open(path, "rb", opener=lambda name, flags: opener(name, flags | os.O_NONBLOCK))
 
 
-def read_bounded(path: Path, purpose: str, limit: int = MAX_FILE_BYTES) -> bytes:
+def read_bounded(path: Path, purpose: str, limit: int = MAX_FILE_BYTES, opener: Opener = os.open) -> bytes:
     """Return the content of the regular file at `path`. `purpose` describes the file in error messages.
 
     Raises:
@@ -50,7 +37,7 @@ def read_bounded(path: Path, purpose: str, limit: int = MAX_FILE_BYTES) -> bytes
             a pipe could block, and reading a device might never end.
     """
     try:
-        with open_without_blocking(path) as file:
+        with open_without_blocking(path, opener) as file:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
                 raise ConfigError(f"cannot read {purpose} {path}: not a regular file")
             content = file.read(limit + 1)
@@ -82,37 +69,23 @@ def read_or_empty(path: Path, limit: int = MAX_FILE_BYTES) -> bytes:
         return b""
 
 
-def read_text(path: Path, purpose: str, limit: int = MAX_FILE_BYTES) -> str:
-    """Return the text of the file at `path`. Raise as `read_bounded` does, or if the file is not text."""
-    try:
-        return decode_text(read_bounded(path, purpose, limit))
-    except ValueError as error:
-        raise ConfigError(f"cannot read {purpose} {path}: {error}") from None
-
-
-def decode_text(data: bytes) -> str:
-    """Decode a text file, remove byte-order marks, and normalize the line endings to LF.
-
-    The encoding is UTF-8, unless a byte-order mark or null bytes indicate UTF-16 or UTF-32. Legacy code pages
-    are rejected, because the data does not show which one was used.
+def read_text(path: Path, purpose: str, limit: int = MAX_FILE_BYTES, opener: Opener = os.open) -> str:
+    """Return the text of the file at `path`, without a byte-order mark and with LF line endings.
 
     Raises:
-        ValueError: the data is in none of these encodings. The message names the line and says what to do.
+        ConfigError: as for `read_bounded`, or the file is not UTF-8 text.
     """
-    encoding = _encoding(data)
+    content = read_bounded(path, purpose, limit, opener)
     try:
-        text = data.decode(encoding)
+        text = TextIOWrapper(BytesIO(content), "utf-8-sig").read()
     except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        where = f"byte 0x{data[error.start]:02x} in line {line}"
-        raise ValueError(f"it is not {encoding.upper()} text: {where} (save it as UTF-8)") from None
-    if "\r" in text:
-        text = text.replace("\r\n", "\n").replace("\r", "\n")
-    if "\ufeff" in text:
-        text = _BOMS.sub("", text)
-    if (fenced := _FENCE.match(text)) is not None:
-        return fenced[1]
-    return text
+        line = error.object.count(b"\n", 0, error.start) + 1
+        problem = f"byte 0x{error.object[error.start]:02x} in line {line}"
+    else:
+        if "\0" not in text:
+            return text
+        problem = "it has null bytes"  # as UTF-16 has, which may otherwise pass for UTF-8
+    raise ConfigError(f"cannot read {purpose} {path}: it is not UTF-8 text: {problem} (save it as UTF-8)")
 
 
 def found_at(text: str, line: int, column: int) -> str:
@@ -126,15 +99,6 @@ def found_at(text: str, line: int, column: int) -> str:
     import unicodedata  # only for errors
 
     return f": found {unicodedata.name(character, ascii(character)).lower()}"
-
-
-def _encoding(data: bytes) -> str:
-    for bom, encoding in _ENCODINGS:
-        if data.startswith(bom):
-            return encoding
-    if len(data) % 2 == 0 and b"\0" in data[:2] and any(data[:2]):  # null bytes in text indicate UTF-16
-        return "utf-16-be" if data[0] == 0 else "utf-16-le"
-    return "utf-8"
 
 
 def parse_toml(text: str, source: str) -> dict[str, object]:

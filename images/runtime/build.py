@@ -53,7 +53,7 @@ def install_runtime() -> None:
     system_libraries = install_shared_libraries()
     install_launcher()
     add_licences([SYSTEM_INTERPRETER, SYSTEM_STANDARD_LIBRARY / "os.py", *system_libraries])
-    # Released setups overwrite timeout-kill, or mount a file over it in a read-only volume.
+    # Users may overwrite timeout-kill, or mount a file over it in a read-only volume.
     (PREFIX / "s6/app").mkdir(parents=True)
     (PREFIX / "s6/app/timeout-kill").write_text("1400\n")
 

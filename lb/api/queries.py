@@ -24,7 +24,7 @@ from lb.haproxy.sync.target import SyncTarget
 from lb.policy.decision import PolicyPhase
 from lb.state_files.directory import SwapError
 from lb.status.model import BalancerStatus, CommandStatus, Digests, Frozen
-from lb.status.reporter import StatusReporter, as_json_fields
+from lb.status.reporter import StatusReporter
 
 STATUS, PLAN, HISTORY, DIFF = "/v1/status", "/v1/plan", "/v1/history", "/v1/diff/"
 OK, HELD, BROKEN = "ok", "held", "broken"
@@ -67,7 +67,7 @@ class QueryHandlers:
             frozen=None if freeze is None else Frozen(freeze.since, freeze.reason),
             drained=tuple(sorted(self.controller.decisions.drained_members)),
         )
-        return await as_long_json(await as_json_fields(response))
+        return await as_long_json(response)
 
     async def _digests(self) -> Digests:
         content, desired = await self._read_file(), self.applier.desired

@@ -2,8 +2,8 @@
 
 A question is a series of digests of names. The response has those digests whose names the peer's HAProxy
 serves with a trusted certificate. A peer that does not respond has no certificate, as far as a redirect is
-concerned. But a version that does not know the question would then delay redirects forever. Its agent
-acknowledges each query, and never responds, which is how it is recognized. It counts as ready.
+concerned. But a peer that is not ``gossip-lb``, such as a plain agent with the same role, would then delay
+redirects forever. Its agent acknowledges each query and never responds. Such a peer counts as ready.
 """
 
 import hashlib
@@ -32,7 +32,7 @@ RESTART_TIME = 20.0
 An operator often restarts a load balancer to give it ``acme_email``.
 """
 SILENT_ROUNDS, SILENT_ROUNDS_AFTER_RESPONSE = 3, 10
-"""Acknowledged questions without a response, in a row, after which a peer counts as an earlier version."""
+"""Acknowledged questions without a response, in a row, after which a peer is no longer waited for."""
 MAX_ANNOUNCEMENTS = 3
 
 
@@ -42,7 +42,7 @@ class Questions:
     def __init__(self, agent: Agent) -> None:
         self._agent = agent
         self._started_at = agent.driver.now()
-        self._rounds_left: dict[str, int] = {}  # by peer, until it counts as an earlier version
+        self._rounds_left: dict[str, int] = {}  # by peer, until it is no longer waited for
 
     async def ask(self, hosts: Collection[str]) -> dict[str, frozenset[str]] | None:
         """Return which of `hosts` and their wildcards each peer serves, or None if the peers are unknown."""

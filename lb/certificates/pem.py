@@ -1,8 +1,7 @@
 """Parses certificates and private keys, and combines a chain and its key into one PEM file. No I/O."""
 
-import base64
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from cryptography import x509
@@ -13,7 +12,6 @@ from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from msgspec import Struct
 
 from gossip.errors import GossipError
-from gossip.system.safe_read import decode_text
 from lb.certificates.published import Trust
 from lb.system.pem_blocks import PEM_BLOCK, is_truncated
 
@@ -61,20 +59,16 @@ def parse(content: bytes) -> Parsed:
     """
     if content.startswith(_DER_SEQUENCE) and b"-----" not in content:
         return _parse_der(content)
-    try:
-        text = decode_text(content).encode()
-    except ValueError:
-        text = content  # the comments between the blocks may have any encoding
-    if is_truncated(text):
+    if is_truncated(content):
         raise CertificateError("the file is incomplete")
-    blocks = PEM_BLOCK.findall(text)
-    if text.strip() and not blocks:
-        raise CertificateError("the file is not in PEM format")
-    if any(label.startswith(b"ENCRYPTED") or b",ENCRYPTED" in body for label, body in blocks):
-        raise CertificateError("the private key is encrypted; store it without a passphrase")
+    blocks = [(match[1], match[0]) for match in PEM_BLOCK.finditer(content)]
+    if content.strip() and not blocks:
+        raise CertificateError("the file is not in PEM format; save it as PEM text in UTF-8")
+    certificates = [block for label, block in blocks if label == b"CERTIFICATE"]
+    keys = [block for label, block in blocks if label.endswith(b"PRIVATE KEY")]
     return Parsed(
-        tuple(_load_certificate(_decode(body)) for label, body in blocks if label == b"CERTIFICATE"),
-        tuple(_load_key(_decode(body)) for label, body in blocks if label.endswith(b"PRIVATE KEY")),
+        tuple(_load_certificate(x509.load_pem_x509_certificate, block) for block in certificates),
+        tuple(_load_key(serialization.load_pem_private_key, block) for block in keys),
     )
 
 
@@ -131,22 +125,15 @@ def is_authority(certificate: x509.Certificate) -> bool:
 
 def _parse_der(content: bytes) -> Parsed:
     with suppress(CertificateError):
-        return Parsed((_load_certificate(content),))
+        return Parsed((_load_certificate(x509.load_der_x509_certificate, content),))
     with suppress(CertificateError):
-        return Parsed((), (_load_key(content),))
+        return Parsed((), (_load_key(serialization.load_der_private_key, content),))
     raise CertificateError("the file is damaged, or is not in PEM format")
 
 
-def _decode(body: bytes) -> bytes:
+def _load_certificate(load: Callable[[bytes], x509.Certificate], data: bytes) -> x509.Certificate:
     try:
-        return base64.b64decode(body)
-    except ValueError:
-        raise CertificateError("the file is damaged") from None
-
-
-def _load_certificate(der: bytes) -> x509.Certificate:
-    try:
-        certificate = x509.load_der_x509_certificate(der)
+        certificate = load(data)
         # The library parses these fields only on access.
         _ = certificate.subject, certificate.issuer, certificate.extensions, public_key_of(certificate)
         _ = certificate.not_valid_before_utc, certificate.not_valid_after_utc
@@ -156,12 +143,14 @@ def _load_certificate(der: bytes) -> x509.Certificate:
     return certificate
 
 
-def _load_key(der: bytes) -> PrivateKeyTypes:
+def _load_key(load: Callable[..., PrivateKeyTypes], data: bytes) -> PrivateKeyTypes:
     try:
-        # The library's validation tests the primes, which takes 0.3 s for a key of 4096 bits.
-        key = serialization.load_der_private_key(der, None, unsafe_skip_rsa_key_validation=True)
+        # The library's validation tests the primes, which takes 0.06 s at 2048 bits and 0.4 s at 4096.
+        key = load(data, password=None, unsafe_skip_rsa_key_validation=True)
         if isinstance(key, rsa.RSAPrivateKey):
             _check_rsa_numbers(key.private_numbers())
+    except TypeError:  # the library's error for a missing password
+        raise CertificateError("the private key is encrypted; store it without a passphrase") from None
     except (*_PARSING_ERRORS, ZeroDivisionError):
         raise CertificateError("the private key is damaged, or uses an unsupported algorithm") from None
     return key

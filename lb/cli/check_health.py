@@ -6,7 +6,7 @@ from lb.haproxy.check_trial import has_plain_check, passes, try_check
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.config.proxy import CheckRequest
 from lb.haproxy.render.lint import CheckAdvice
-from lb.policy.view import Servers
+from lb.policy.view import Servers, Traffic
 from lb.site.verify import Finding
 
 _REDIRECTS = range(300, 400)
@@ -16,6 +16,12 @@ def try_health_checks(
     rendered: ParsedConfig, backends: Sequence[str], servers: Servers, advice: CheckAdvice
 ) -> Iterator[Finding]:
     """Send each backend's HTTP health check to its `servers`. Warn if all fail it, or only redirect it."""
+    # A removed server can stay in the worker, in maintenance, although another application has its address.
+    servers = {
+        name: server
+        for name, server in servers.items()
+        if server.traffic is not Traffic.MAINTENANCE or name in rendered.addresses
+    }
     for backend in backends:
         proxy = rendered.proxies.get(backend)
         request = None if proxy is None or not has_plain_check(proxy) else proxy.check_request

@@ -10,7 +10,7 @@ _Response = TypeVar("_Response")
 
 
 def read_response(response: object, kind: type[_Response], what: str = "response") -> _Response:
-    """Return a decoded `response` as a `kind`. An older or a newer gossip-lb may have sent it.
+    """Return a decoded `response` as a `kind`. After an upgrade, another version may have sent it.
 
     Raises:
         CommandFailedError: the response has another form. The message calls it `what`.

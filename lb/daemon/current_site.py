@@ -24,6 +24,7 @@ from lb.haproxy.sync.target import SyncTarget
 from lb.policy.decision import PlanStep
 from lb.policy.health import Health
 from lb.policy.plan import Plan
+from lb.policy.view import ServerName, WorkerView
 from lb.settings.config import LbConfig
 from lb.site.load import find_files, prepare_site
 from lb.site.model import Site
@@ -68,6 +69,7 @@ class CurrentSite:
         self._lock = trio.Lock()  # one reload or edit at a time
         self._is_taking_over = False  # the haproxy.cfg of another program stays until there is a server
         controller.on_decision.append(self._note_decision)
+        target.haproxy.observer.listeners.append(self._note_addresses)
 
     def begin(self, restored: RestoredServers) -> None:
         """Start with the servers of the previous run."""
@@ -77,12 +79,26 @@ class CurrentSite:
     def _note_decision(self, step: PlanStep, _now: float) -> None:
         self._is_taking_over &= not step.after.servers
 
+    async def _note_addresses(self, view: WorkerView) -> None:
+        """Match members to the operator's ``server`` lines that have a host name or a variable."""
+        site = self.site.with_addresses(view.servers)
+        if site is self.site:
+            return
+        moved = site.plan.static_servers.items() - self.site.plan.static_servers.items()
+        self._target.admin_states.forget_moved({ServerName(endpoint[0], name) for endpoint, name in moved})
+        self.site, before = site, self._controller.decisions.plan
+        self._controller.reconfigure(site.plan)
+        plan = self._controller.decisions.plan
+        if plan.backends != before.backends:
+            self._balancer.use_renderer(site.renderer, "haproxy has resolved a server's address", plan)
+
     def install(self, site: Site, reason: str | None) -> None:
         """Make `site` the current site, with its newest certificates.
 
         `reason` appears in the history. Without one, HAProxy gets the site with the next change of servers.
         """
         self._certificates.use(site.certificates)
+        site = site.with_addresses(self._target.haproxy.observer.last_reading.servers)
         before, self.site = self.site, site.with_certificates(self._certificates.published)
         self._target.changes.use_mode(site.mode)
         self._applier.reconfigure(site.settings.deployment)

@@ -32,6 +32,7 @@ from lb.haproxy.process.supervisor import DEFAULT_STOP_TIMEOUT, Supervisor
 from lb.haproxy.process.validate import FILE_PLACEHOLDER, Validator
 from lb.settings.loader import UNIT_MASTER_SOCKET, load_haproxy_access
 from lb.settings.locations import ENVIRONMENT_PREFIX, find_settings_file, load_location
+from lb.settings.lost_file import why_settings_are_lost
 from lb.state_files.directory import Directory, SwapError
 from lb.state_files.lock import DirectoryLock
 from lb.state_files.state_file import StateFile
@@ -99,7 +100,9 @@ def start_early(flags: Mapping[str, object], config_file: Path | None) -> None:
 def start_after_failure(lb_flags: Mapping[str, object], config_file: Path | None) -> bool:
     """Start HAProxy as the previous run did, with a file that works. Return whether it was started now."""
     with suppress(ConfigError):
-        if not load_haproxy_access(lb_flags, config_file).start_haproxy:
+        config = load_haproxy_access(lb_flags, config_file)
+        may_have_lost_setting = why_settings_are_lost(find_settings_file(config_file), config.target)
+        if not config.start_haproxy and not may_have_lost_setting:
             return False
     with suppress(OSError, ValueError, GossipError):
         target = load_location({"config_path": lb_flags.get("config_path")}, config_file, os.environ).target

@@ -27,6 +27,7 @@ from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.settings.loader import Settings
 from lb.settings.locations import RELOAD_PATH
+from lb.settings.lost_file import record_settings_file
 from lb.site.advice import advice_lines
 from lb.site.reload import LIVE_SETTINGS, reloaded_settings
 from lb.status.lost_passwords import warn_about_lost_passwords
@@ -81,6 +82,8 @@ class Reloads:
         running = self._applier.running
         result = await self._current.reload(fresh.lb, accept)
         self._file = fresh.file
+        target = self._current.site.settings.target
+        await trio.to_thread.run_sync(record_settings_file, fresh.file, target, os.environ)
         if self._source.log_handler is not None:
             self._source.log_handler.setLevel(LEVELS[fresh.agent.log_level])
         advice = await trio.to_thread.run_sync(advice_lines, self._current.site)

@@ -5,12 +5,12 @@
 
 import logging
 import os
-import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from gossip.errors import ConfigError
 from gossip.settings.locations import why_directory_is_unreadable
+from gossip.text.shell import command_line
 from lb.certificates.service import CertificateService
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.backend.waiting.plan import NEEDS_RESPONSE
@@ -22,8 +22,9 @@ from lb.haproxy.files.edit_backup import OnForeignEdit, back_up_edit
 from lb.haproxy.files.fallback_config import FallbackConfig
 from lb.haproxy.files.origin import FileOnDisk, read_from_disk
 from lb.haproxy.process.failed_requests import HOST_CAPTURE
-from lb.haproxy.render.https import UNLESS_PROTO_IS_SENT, is_https_line
-from lb.haproxy.render.routes import KEY_PREFIX, VARIABLE_PREFIX
+from lb.haproxy.render.forwarded_headers import is_forwarding_rule
+from lb.haproxy.render.https import is_https_line
+from lb.haproxy.render.routes import KEY_PREFIX, VARIABLE_PREFIX, linear_lookup
 from lb.haproxy.sync.restore import RestoredServers, restore_servers
 from lb.haproxy.sync.target import SyncTarget
 from lb.haproxy.takeover.take_over import take_over
@@ -42,9 +43,7 @@ log = logging.getLogger("lb")
 MAX_LOST = 20
 """Maximum number of removed frontend lines that the warning lists."""
 
-_OWN_LINES = (VARIABLE_PREFIX, NEEDS_RESPONSE, HOST_CAPTURE, UNLESS_PROTO_IS_SENT)
-_ROUTE_SAMPLE = re.compile(r"\{ \S+(?= -m (?:str|end|beg) )")
-"""The start of a route's condition, up to the end of its sample expression."""
+_OWN_LINES = (VARIABLE_PREFIX, NEEDS_RESPONSE, HOST_CAPTURE)
 
 
 def open_site(settings: Settings, file: ConfigFile) -> tuple[Site, CertificateService]:
@@ -117,7 +116,8 @@ def _lock(config: LbConfig, file: ConfigFile) -> None:
     except ConfigError as error:
         if not config.names_backend or config.template or not config.target.exists():
             raise
-        advice = f"--template {config.target} --config-path OTHER leaves it alone, and haproxy reads OTHER"
+        flags = command_line("--template", config.target, "--config-path", "OTHER")
+        advice = f"{flags} leaves it alone, and haproxy reads OTHER"
         raise ConfigError(f"{error}; {advice}") from error
     if problem:
         log.error("haproxy's file stays as it is: it cannot be replaced now", extra={"reason": problem})
@@ -178,28 +178,23 @@ def lost_frontends(site: Site, found: FileOnDisk) -> tuple[str, ...]:
     config, content = site.settings, found.generated_content
     if content is None or config.template or site.mode.keeps_existing_lines:
         return ()
-    kept = {key for key, _ in _frontend_lines(without_servers(site))}
-    # Earlier versions and custom templates write each route as a rule of its own.
-    kept |= {_route_rule_key(f"use_backend {r.backend} if {r.short_condition}") for r in config.render.routes}
-    lost = (line for key, line in _frontend_lines(content) if key not in kept)
+    kept = set(_frontend_lines(without_servers(site)))
+    # With a restricted socket, each route was a rule of its own.
+    route_rules = linear_lookup(config.render.routes)
+    lost = (line for line in _frontend_lines(content) if line not in kept and not line.endswith(route_rules))
     # The lines for HTTPS depend on the certificates, which change without the settings.
     return tuple(line for line in lost if not (config.https_listen and is_https_line(line)))
 
 
-def _frontend_lines(content: bytes) -> Iterator[tuple[str, str]]:
-    """Yield a key and a description for each frontend line. Keys ignore how a version implements routes."""
+def _frontend_lines(content: bytes) -> Iterator[str]:
+    """Describe each route, and each frontend line that does more than implement another setting."""
     for section in sections(content):
         is_frontend = section.keyword in ("frontend", "listen") and section.name != WAIT_NAME
         for line in section.lines if is_frontend else ():
-            text = " ".join(line.words)
-            described = f"{section}: {text}"
+            text = line.directive
+            is_own_line = is_forwarding_rule(line) or any(part in text for part in _OWN_LINES)
+            is_route = line.words[0] == "use_backend" and "%" not in "".join(line.words[1:2])
             if text.startswith(KEY_PREFIX):
-                yield text, text
-            elif text.startswith("use_backend ") and _ROUTE_SAMPLE.search(text):
-                yield _route_rule_key(text), described
-            elif not text.startswith(".") and not any(part in text for part in _OWN_LINES):
-                yield described, described
-
-
-def _route_rule_key(rule: str) -> str:
-    return _ROUTE_SAMPLE.sub("{", rule)
+                yield text
+            elif is_route or not (text.startswith(".") or is_own_line):
+                yield f"{section}: {text}"

@@ -4,7 +4,6 @@ Each step changes the cluster, waits until the load balancer has reacted, and re
 an expected result does not occur, the scenario stops, because later results would be meaningless.
 """
 
-import shlex
 import shutil
 import sys
 from collections.abc import Callable
@@ -13,6 +12,7 @@ from pathlib import Path
 import trio
 from msgspec import Struct
 
+from gossip.text.shell import command_line
 from lb.demo.cluster import DemoCluster, has_serf
 from lb.demo.load import Load
 from lb.demo.log_reader import LogReader
@@ -210,7 +210,7 @@ class DemoScenario:
 def typed_name(program: str) -> str:
     """Return how to call `program` in a shell, whose PATH may lack this virtual environment."""
     installed = Path(sys.executable).with_name(program)
-    return shlex.quote(str(installed)) if installed.exists() else program
+    return command_line(installed) if installed.exists() else program
 
 
 def inspection_commands(cluster: DemoCluster) -> list[str]:
@@ -221,6 +221,6 @@ def inspection_commands(cluster: DemoCluster) -> list[str]:
         f"{typed_name('gossip')} members --rpc-addr {sandbox.lb_host}:{RPC_PORT}",
         f"curl {site}" if shutil.which("curl") else f"{site} (the site)",
         f"http://{sandbox.lb_host}:{STATS_PORT}/ (HAProxy's status page)",
-        f"cat {sandbox.config}",
-        f"tail -f {sandbox.log('lb')}",
+        command_line("cat", sandbox.config),
+        command_line("tail", "-f", sandbox.log("lb")),
     ]

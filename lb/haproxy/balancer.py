@@ -215,7 +215,7 @@ class HAProxyBalancer:
             self._applier.want(config)
             return
         self.config = config
-        if self._held.servers:
+        if self._held.servers or self._held.absent:
             self._pass_holds_on()
         self._applier.want(DesiredConfig(config, plan.reason, plan.settled_in))
 

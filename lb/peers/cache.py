@@ -25,7 +25,7 @@ from lb.policy.plan import Registration
 from lb.state_files.directory import Directory, SwapError
 from lb.state_files.state_file import StateFile
 
-log = logging.getLogger("lb.deploy.last_view")
+log = logging.getLogger("lb")
 
 PEER_CACHE_NAME = ".lb.members"
 SAVE_INTERVAL = 5.0

@@ -6,8 +6,8 @@ that misses a quick restart sees no join and sends nothing. So on startup, a bal
 records with an empty message.
 
 After ``gossip-lb drain`` or ``undrain``, a second query asks each balancer for the state of the affected
-servers in its HAProxy. The response to the first query cannot carry that state, because older versions of
-gossip-lb require that response to be exactly ``done``.
+servers in its HAProxy. The response to the first query cannot carry that state, because the last release
+requires that response to be exactly ``done``.
 """
 
 import logging
@@ -36,7 +36,7 @@ log = logging.getLogger("lb")
 QUERY = "lb-word"
 OUTCOME_QUERY = "lb-outcome"
 MAX_ATTEMPTS = 3
-"""Attempts to send a message to a peer. The peer may run an older version, or a message may be lost."""
+"""Attempts to send a message to a peer. A message may be lost."""
 RECORDS_PER_QUERY = 3
 """Even with the longest member names, this many records fill only half of a query."""
 DONE, REFUSED = b"done", b"refused"
@@ -105,9 +105,7 @@ class DrainReplication:
     async def outcomes(self, record: DrainRecord, balancers: Sequence[str]) -> dict[str, CommandOutcome]:
         """Return what HAProxy does with the member's servers at each of `balancers`."""
         me = self._agent.name
-        unknown = CommandOutcome(
-            unknown=f"it accepted the command but sent no result, as older versions do; {SEE_STATUS}"
-        )
+        unknown = CommandOutcome(unknown=f"it accepted the command but sent no result; {SEE_STATUS}")
         found = dict.fromkeys(balancers, unknown)
 
         async def read_own() -> None:

@@ -34,7 +34,7 @@ class ListDigests(NamedTuple):
         by_position: identifies each backend by its position in the settings, because its name can differ
             between user-managed files too. All releases must compute this digest from the same text.
         by_name: identifies each backend by its name, because a reload can add backends in another order than
-            a start. It is empty in a message from an older release.
+            a start.
     """
 
     by_position: bytes

@@ -1,8 +1,8 @@
 """Counts how each server's attempts have ended, and what each backend's clients have received. No I/O.
 
 The load balancer's counters start again at each reload, and whenever a server is added anew. `ErrorRates`
-adds up their increases, so its counts never go back. The status, the metrics, the log and the deploys all
-read these counts.
+adds up their increases, so its counts never go back. Ejection, soaks and `lb.policy.assessment` read these
+counts.
 
 An attempt has failed if it got a 5xx, if a 2xx response was truncated, or if it ended without a final header.
 No counter shows the last two cases exactly, so `_ends` counts only the failures that it has evidence for:
@@ -19,14 +19,14 @@ connection it closed without a response. A request that succeeded on a retry is 
 
 from bisect import bisect_right
 from collections import defaultdict, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from math import inf
 from operator import attrgetter
 
 from msgspec import Struct
 from msgspec.structs import astuple, replace
 
-from gossip.drain.comparison import NO_ATTEMPTS, Attempts, is_clearly_worse
+from gossip.drain.thresholds import WINDOW
 from lb.policy.response_time import time_between
 from lb.policy.view import (
     NO_RESPONSES,
@@ -39,30 +39,22 @@ from lb.policy.view import (
     WorkerView,
 )
 
-WINDOW = 15.0
-"""Seconds for which a response counts as recent. At 2 requests per second, that is 30 responses."""
 BUCKET_TIME = 1.0
 """Increases within this many seconds are stored as one, which bounds the memory for each server."""
 MAX_POLL_INTERVAL = 1.1
 """Seconds in which new responses are noticed. An earlier view is older only if nothing has happened since."""
-MIN_ERRORS = 3
-"""Fewer errors are strays, however few responses there are."""
-MIN_ERROR_SHARE = 0.05
-MIN_ABANDONED, MIN_ABANDONED_SHARE = 10, 0.9
-"""Clients cancel some requests, and many long polls. Only if they cancel nearly all is that a failure."""
 MAX_RETRY_DELAY = 1.1
 """Seconds from a refused connection until its retry: HAProxy's turnaround time, and a margin."""
 
-Subject = ServerName | str
-"""A server, or a backend by its name."""
+
+class ServersOf(Struct, frozen=True):
+    """All servers of a backend together, including those that have left or been deployed since."""
+
+    backend: str
 
 
-def is_failing(responses: Responses, share: float = MIN_ERROR_SHARE) -> bool:
-    """Return whether clients notice a fault: at least `share` of errors, or hardly any response."""
-    has_errors = responses.errors >= max(MIN_ERRORS, share * responses.total)
-    requests = responses.total + responses.abandoned
-    is_abandoned = responses.abandoned >= max(MIN_ABANDONED, MIN_ABANDONED_SHARE * requests)
-    return has_errors or is_abandoned
+Subject = ServerName | ServersOf | str
+"""A server, a backend's servers, or a backend by its name."""
 
 
 class _Open(Struct, frozen=True, gc=False):
@@ -87,6 +79,9 @@ class _Bucket(Struct, frozen=True, gc=False):
     after: Responses
 
 
+_SEEN_AT = attrgetter("at")
+
+
 class ErrorRates:
     """The responses of each server and backend. A subject is forgotten when the load balancer drops it.
 
@@ -100,7 +95,6 @@ class ErrorRates:
         self._with_tunnels: set[str] = set()  # the backends in which a WebSocket has ended
         self._totals: dict[Subject, Responses] = {}
         self._buckets: dict[Subject, deque[_Bucket]] = {}  # oldest first
-        self._failed_at: dict[Subject, float] = {}  # the time of the last failed attempt
         self._retried_at: dict[ServerName, float] = {}  # when the counter of retries last increased
         self._sent_5xx_at: dict[Subject, float] = {}
 
@@ -111,13 +105,15 @@ class ErrorRates:
             return
         since = max(previous.taken_at, view.taken_at - MAX_POLL_INTERVAL)
         if view.identity != previous.identity:
-            previous, self._open = WorkerView(), {}
+            previous = view if _has_inherited_counters(view) else WorkerView()
+            self._open, self._counted = {}, {}
         for subject, increase in self._received(previous, view):
             if increase != NO_RESPONSES:
                 self._add(subject, increase, since, view.taken_at)
-        for subject in self._totals.keys() - view.servers.keys() - view.backends.keys():
+        for subject in (
+            self._totals.keys() - view.servers.keys() - {*view.backends, *map(ServersOf, view.backends)}
+        ):
             del self._totals[subject], self._buckets[subject]
-            self._failed_at.pop(subject, None)
             self._sent_5xx_at.pop(subject, None)
         for name in self._open.keys() - view.servers.keys():
             del self._open[name]
@@ -134,19 +130,20 @@ class ErrorRates:
 
     def recent(self, subject: Subject, now: float, window: float = WINDOW) -> Responses:
         """Return the responses of the last `window` seconds. Only `WINDOW` seconds of traffic are stored."""
-        buckets = self._buckets_after(subject, now - window)
-        recent = buckets[-1].after - buckets[0].before if buckets else NO_RESPONSES
-        # The header of a truncated response may be older than the window.
-        return recent if recent.errors <= recent.total else replace(recent, total=recent.errors)
+        return self.recent_with_span(subject, now, window)[0]
 
-    def span(self, subject: Subject, now: float) -> float:
-        """Return the seconds that the `recent` responses cover, which is slightly more than `WINDOW`."""
-        buckets = self._buckets_after(subject, now - WINDOW)
-        return max(WINDOW, now - buckets[0].since) if buckets else WINDOW
-
-    def _buckets_after(self, subject: Subject, start: float) -> tuple[_Bucket, ...]:
+    def recent_with_span(
+        self, subject: Subject, now: float, window: float = WINDOW
+    ) -> tuple[Responses, float]:
+        """Return the `recent` responses, and the seconds that they cover: `window` or slightly more."""
         buckets = tuple(self._buckets.get(subject, ()))  # copying is atomic, and iterating is not
-        return buckets[bisect_right(buckets, start, key=attrgetter("at")) :]
+        first = bisect_right(buckets, now - window, key=_SEEN_AT)
+        if first == len(buckets):
+            return NO_RESPONSES, window
+        recent = buckets[-1].after - buckets[first].before
+        if recent.errors > recent.total:  # the header of a truncated response may be older than the window
+            recent = replace(recent, total=recent.errors)
+        return recent, max(window, now - buckets[first].since)
 
     def waiting(self, server: ServerName) -> int:
         """Return the server's requests that have no response header yet.
@@ -175,26 +172,6 @@ class ErrorRates:
         still_open = self._open.get(name, _NOTHING_OPEN)
         return still_open.informed > 0 or _streams(server, still_open) > 0
 
-    def failing(self, servers: Iterable[ServerName], now: float) -> set[ServerName]:
-        """Return those `servers` of one backend that are clearly worse than the others, or mostly fail."""
-        servers = [name for name in servers if name in self._totals]
-        if all(self._failed_at.get(name, -inf) <= now - WINDOW for name in servers):
-            return set()
-        recent = {name: self.recent(name, now) for name in servers}
-        of_all = sum((each.attempts for each in recent.values()), NO_ATTEMPTS)
-        do_clients_notice = is_failing(sum(recent.values(), NO_RESPONSES))
-        failing = set()
-        for name, responses in recent.items():
-            peers = of_all - responses.attempts
-            own = responses.attempts + Attempts(self.waiting(name))
-            is_worse = peers.total > 0 and is_clearly_worse(own, peers)
-            # If all attempts of a request fail, only the last server gets the error. The others get retries.
-            shares_errors = do_clients_notice and responses.retried >= MIN_ERRORS
-            has_errors = is_failing(responses) or shares_errors
-            if is_worse or (responses.attempts.mostly_fail and has_errors):
-                failing.add(name)
-        return failing
-
     def _received(self, before: WorkerView, after: WorkerView) -> Iterator[tuple[Subject, Responses]]:
         """Yield the counts of each server and backend between the two views."""
         counted = {name: self._counted.get(name, each) for name, each in before.backends.items()}
@@ -203,6 +180,7 @@ class ErrorRates:
         self._with_tunnels &= after.backends.keys()
         self._with_tunnels |= {name for name, each in after.backends.items() if each.tunnels}
         ends: dict[str, list[_Ends]] = defaultdict(list)
+        with_departure = {name.backend for name in before.servers.keys() - after.servers.keys()}
         for name, server in after.servers.items():
             previous = before.servers.get(name, _NEW_SERVER)
             if server is previous or _counters(server) == _counters(previous):
@@ -210,6 +188,7 @@ class ErrorRates:
             has_fewer_responses = (server.responses or 0) < (previous.responses or 0)
             if has_fewer_responses or server.attempts.started < previous.attempts.started:
                 previous, self._open[name] = _NEW_SERVER, _NOTHING_OPEN  # the counters have started again
+                with_departure.add(name.backend)
             now, then = server.attempts, previous.attempts
             if now.retried > then.retried or now.redispatched > then.redispatched:
                 self._retried_at[name] = after.taken_at
@@ -223,18 +202,21 @@ class ErrorRates:
             ends[name.backend].append(ended)
             new_streams = _streams(server, ended.still_open) - _streams(previous, was_open)
             finished = max(0, server.responses - (previous.responses or 0) - new_streams)
-            timed, seconds = time_between(previous, server, finished)
+            timed, seconds = time_between(previous, server, finished, after.thread_groups)
             yield name, replace(ended.responses, timed=timed, seconds=seconds)
         for backend, increase in backends.items():
             if increase.errors:
                 self._sent_5xx_at[backend] = after.taken_at
-            yield backend, _of_backend(increase, ends[backend])
+            received = _of_backend(increase, ends[backend])
+            yield backend, received
+            if backend in with_departure:  # the last responses of that server are only in the backend's count
+                yield ServersOf(backend), received - received.denials
+            else:
+                yield ServersOf(backend), sum((each.responses for each in ends[backend]), NO_RESPONSES)
 
     def _add(self, subject: Subject, increase: Responses, since: float, now: float) -> None:
         before = self.total(subject)
         after = self._totals[subject] = before + increase
-        if increase.errors or increase.retried or increase.abandoned:
-            self._failed_at[subject] = now
         buckets = self._buckets.get(subject)
         if buckets is None:
             buckets = self._buckets[subject] = deque(maxlen=int(WINDOW / BUCKET_TIME) + 1)
@@ -254,6 +236,13 @@ class _Ends(Struct, frozen=True, gc=False):
 
 
 _NEW_SERVER = ServerView(Traffic.ACTIVE, responses=0)
+
+
+def _has_inherited_counters(view: WorkerView) -> bool:
+    """Return whether a new worker counts more responses than it can have sent, as with a ``stats-file``."""
+    counts = [each.responses for each in view.backends.values()]
+    counts += ((each.responses or 0) - each.attempts.informational for each in view.servers.values())
+    return view.requests is not None and max(counts, default=0) > view.requests
 
 
 def _counters(server: ServerView) -> tuple[int | None, int, AttemptCounters]:

@@ -1,10 +1,11 @@
 """The text and the remedy of each `Cause`. Every display takes them from here. This module does no I/O."""
 
-import shlex
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from gossip.text.shell import command_line, operands
 from lb.policy.rotation import Cause, Exclusion
+from lb.policy.traffic import ejection_text
 
 ALSO = "; also, "
 
@@ -12,7 +13,8 @@ ALSO = "; also, "
 class Explanation(NamedTuple):
     """What operators read about a cause. The server is "it".
 
-    A remedy may contain ``{member}``, and ``{undrain}`` for the command that ends the host's hold.
+    A remedy may contain ``{undrain}`` for the command that ends the host's hold, and ``{lb_undrain}`` for the
+    command that ends an operator's drain.
     """
 
     phrase: str  # follows "drained"
@@ -28,11 +30,7 @@ EXPLANATIONS = {
         "because it has just stopped responding",
         "it has just stopped responding, and keeps its sticky clients",
     ),
-    Cause.EJECTED: Explanation(
-        "because it was ejected for failed or slow requests",
-        "it was ejected, because it fails more requests than the other servers, or is far slower",
-        "check its application; it is tried again within a minute",
-    ),
+    Cause.EJECTED: Explanation(ejection_text.PHRASE, ejection_text.STATEMENT, ejection_text.REMEDY),
     Cause.GONE: Explanation(
         "because its member has left",
         "its member has left or no longer offers the service",
@@ -60,7 +58,7 @@ EXPLANATIONS = {
     ),
     Cause.OUTDATED: Explanation("by an update", "an update is testing a new container with its clients"),
     Cause.OPERATOR_DRAIN: Explanation(
-        "by an operator", "an operator has drained it", "run 'gossip-lb undrain {member}' on a load balancer"
+        "by an operator", "an operator has drained it", "run '{lb_undrain}' on a load balancer"
     ),
 }
 
@@ -87,4 +85,6 @@ def _remedy(exclusion: Exclusion, member: str) -> str:
     """Return the remedy. Names are quoted: they come from the network, and are pasted into a shell."""
     undrain = "gossip undrain" if exclusion.hold is None else exclusion.hold.end_command
     template = EXPLANATIONS[exclusion.cause].remedy
-    return template.format(member=shlex.quote(member), undrain=shlex.join(undrain.split(" ")))
+    return template.format(
+        undrain=undrain, lb_undrain=command_line("gossip-lb", "undrain", *operands(member))
+    )

@@ -23,7 +23,7 @@ class HeldServers(NamedTuple):
     servers: frozenset[Server] = frozenset()
     stopping: frozenset[Server] = frozenset()  # those that a deploy stops now, whatever requests they have
     unknown: frozenset[Server] = frozenset()  # gossip has not mentioned their members since the start
-    fallbacks: frozenset[Server] = frozenset()  # see `lb.policy.rules`; also in `servers` unless needed
+    fallbacks: frozenset[Server] = frozenset()  # see `last_servers`; also in `servers` unless needed
     unresponsive: frozenset[Server] = frozenset()  # drained because their hosts hang
     absent: frozenset[Server] = frozenset()  # see `lb.policy.absent_servers`
     leaving: frozenset[Server] = frozenset()  # their members are leaving, or have withdrawn these containers
@@ -54,7 +54,8 @@ def wanted_states(held: HeldServers, traits: Callable[[str], BackendTraits]) -> 
     replicas = {each for each in held.fallbacks if traits(each.backend).may_select_primary}
     maintenance = held.servers - {each for each in replicas if not traits(each.backend).has_sessions}
     maintenance |= {each for each in held.unresponsive | held.leaving if traits(each.backend).has_sessions}
-    when_idle = {each for each in maintenance - held.stopping if traits(each.backend).may_abort_requests}
+    may_wait = (maintenance - held.stopping) | held.absent
+    when_idle = {each for each in may_wait if traits(each.backend).may_abort_requests}
     # Waiting requests would all go to a returning server at once, so its port must be open.
     awaited = {each for each in held.absent if traits(each.backend).requests_wait}
     return WantedStates(

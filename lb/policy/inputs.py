@@ -35,6 +35,7 @@ class PolicyInputs(Struct, frozen=True, kw_only=True):
     answering: frozenset[tuple[str, int]] = frozenset()  # hosts and ports that just accepted a connection
     reported: ReportedCauses = ReportedCauses()
     waits: Mapping[str, float] = {}  # see `lb.policy.plan.PlanConfig.waits`
+    waiting_by_default: frozenset[str] = frozenset()  # see `lb.policy.plan.PlanConfig.waiting_by_default`
     static_servers: Mapping[str, int] = {}  # backend -> the operator's own servers that could take requests
     sticky_backends: frozenset[str] = frozenset()  # those that tie clients to their servers
 
@@ -46,9 +47,13 @@ class PolicyInputs(Struct, frozen=True, kw_only=True):
         """
         return member in self.suspects and (member, host) in self.successors
 
+    def check_result(self, server: ServerKey) -> Health:
+        """Return what HAProxy's health check alone says about `server`."""
+        return self.healths.get(server, Health.UNKNOWN)
+
     def health(self, server: ServerKey) -> Health:
         """Return the health of `server`. An unresponsive server is DOWN even if its health check passes."""
-        checked = self.healths.get(server, Health.UNKNOWN)
+        checked = self.check_result(server)
         applies = self.reported.applies
         is_hung = applies(Cause.UNRESPONSIVE, server) or applies(Cause.STALLED, server)
         if is_hung and not checked.is_down:

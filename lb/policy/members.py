@@ -10,6 +10,7 @@ from gossip.drain.holds import ROLE_PREFIX, Hold, Target, advertised, holds_in
 from gossip.drain.releases import releases_in
 from gossip.drain.targets import all_targets, listens_at
 from gossip.serf.members import MemberStatus
+from gossip.serf.tags import SUPERVISED
 from lb.policy.plan import (
     MemberFact,
     PlanConfig,
@@ -30,6 +31,7 @@ class MemberState(Struct, frozen=True, kw_only=True):
     changed_at: float  # when `status` last changed, in monotonic seconds
     tags_digest: int  # identifies the tags from which the following fields were read
     is_balancer: bool  # whether it answers drain queries
+    is_supervised: bool  # whether ``gossip run`` starts its agent together with its application
     registrations: tuple[Registration, ...]
     rejections: tuple[Rejection, ...]
     targets: tuple[Target, ...]  # everything that a deploy can name on this member
@@ -78,6 +80,7 @@ def read_member(fact: MemberFact, changed_at: float, config: PlanConfig) -> Memb
         changed_at=changed_at,
         tags_digest=tags_digest(fact.tags),
         is_balancer=protocol.TAG in fact.tags,
+        is_supervised=SUPERVISED in fact.tags,
         registrations=tuple(registrations),
         rejections=tuple(rejections),
         targets=all_targets(fact.tags, config.role_tag),

@@ -87,6 +87,7 @@ class MemberReader:
             drained_backends=frozenset(r.backend for r in state.registrations) - {r.backend for r in active},
             service_addresses=service_addresses(undrained, self._config),
             holds=holds_by_server(state),
+            is_supervised=state.is_supervised,
         )
 
     def read(
@@ -104,7 +105,10 @@ class MemberReader:
             elif isinstance(effect, MEMBER_EVENTS):
                 observations.append(self.observe(effect.member))
             elif isinstance(effect, MemberReaped):
-                observations.append(MemberObservation(effect.member.name, MemberStatus.LEFT))
+                is_relevant = True
+                # A failed member expires although it may only be cut off, so its health check still decides.
+                if effect.member.status is not MemberStatus.FAILED:
+                    observations.append(MemberObservation(effect.member.name, MemberStatus.LEFT))
             elif isinstance(effect, PushPullReceived):
                 is_relevant = True
                 # A member that left before we joined has no entry of its own. Peers only send its name.

@@ -42,8 +42,20 @@ from lb.policy.validation import (
 )
 from lb.policy.view import ServerName
 
+DEFAULT_WAIT = 15
+"""The seconds of an outage in which requests wait by default. HAProxy's Lua script has the same number.
+
+With 3 s, a network outage of 12 s failed half of the requests, which TCP would otherwise have saved.
+"""
 MAX_BACKENDS = 64
 INVALID_WEIGHT = f"its weight is neither a number in 0..{MAX_WEIGHT} nor a share such as 5%"
+
+
+class ClosedBackend(Struct, frozen=True):
+    """Why a backend accepts no new servers, and the `Registration.endpoint` of those that it already has."""
+
+    reason: str
+    endpoints: frozenset[tuple[str, str | None, int]]
 
 
 class PlanConfig(Struct, frozen=True, kw_only=True):
@@ -66,11 +78,13 @@ class PlanConfig(Struct, frozen=True, kw_only=True):
     reserved_names: frozenset[str] = frozenset()  # server names used by the template itself
     # The names of the servers that the operator has configured, by `Registration.endpoint`.
     static_servers: Mapping[tuple[str, str, int], str] = {}
+    closed_backends: Mapping[str, ClosedBackend] = {}  # by name
     # The addresses on which the load balancer and its agent listen. They are rejected as servers.
     own_listeners: frozenset[tuple[str, int]] = frozenset()
     own_hosts: frozenset[str] = frozenset()  # addresses of this machine, besides loopback
     default_weight: int = DEFAULT_WEIGHT  # out of 256, so that it can be scaled both up and down
-    waits: Mapping[str, float] = {}  # the seconds for which requests wait for a server, by backend
+    waits: Mapping[str, float] = {}  # the seconds that ``wait_for_server`` sets, by backend
+    waiting_by_default: frozenset[str] = frozenset()  # the backends whose requests wait for `DEFAULT_WAIT`
     page_backends: frozenset[str] = frozenset()  # those with a page cookie
     # How many deploys may be in progress in a backend: a number, or a percentage of its hosts.
     max_unavailable: str = DEFAULT_MAX_UNAVAILABLE
@@ -293,8 +307,19 @@ def read_registrations(fact: MemberFact, config: PlanConfig) -> tuple[list[Regis
     single = _read_single(fact, config)
     if isinstance(single, Rejection) or (single is not None and single.backend not in services):
         found.append(single)
+    if config.closed_backends:
+        found = [_unless_closed(each, config) for each in found]
     registrations = [each for each in found if isinstance(each, Registration)]
     return registrations, [each for each in found if isinstance(each, Rejection)]
+
+
+def _unless_closed(found: Registration | Rejection, config: PlanConfig) -> Registration | Rejection:
+    if isinstance(found, Rejection) or found.endpoint in config.static_servers:
+        return found
+    closed = config.closed_backends.get(found.backend)
+    if closed is None or found.endpoint in closed.endpoints:
+        return found
+    return Rejection(found.member, closed.reason, found.backend)
 
 
 def service_addresses(fact: MemberFact, config: PlanConfig) -> frozenset[tuple[str, int]]:

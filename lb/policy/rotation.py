@@ -8,8 +8,8 @@ Causes have two sources. Gossip provides the member's status and holds, which `T
 components report the remaining causes with `lb.controller.Controller.exclude`, and `ReportedCauses` stores
 them.
 
-A cause is a request to drain the server. `lb.policy.rules` keeps the last servers of a backend in rotation
-in spite of their causes.
+A cause is a request to drain the server. `lb.policy.last_servers` may keep the server in rotation
+nevertheless.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -146,4 +146,4 @@ def _from_gossip(server: TrackedServer) -> list[Exclusion]:
         return [Exclusion(Cause.AGENT_FAILED if has_failed else Cause.GONE), *holds]
     if server.member_status is MemberStatus.LEAVING:
         return [Exclusion(Cause.LEAVING), *holds]
-    return holds or [Exclusion(Cause.HOST_DRAIN)]  # ``gossip drain`` of version 0.1 only renames a tag
+    return holds or [Exclusion(Cause.HOST_DRAIN)]  # a tag that was renamed by hand comes without a hold

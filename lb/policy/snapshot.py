@@ -32,6 +32,7 @@ class PolicySnapshot(Struct, frozen=True, kw_only=True):
     last_servers: frozenset[ServerKey]  # in rotation in spite of their causes, because they are needed
     sticky_backends: frozenset[str]  # those that tie clients to their servers
     in_grace_period: frozenset[ServerKey]  # drained, but still open to page cookies: `lb.policy.page_drains`
+    is_minority: bool = False  # see `lb.policy.inputs.PolicyInputs.is_minority`
 
     def exclusions(self, server: ServerKey) -> Sequence[Exclusion]:
         """Return every cause that applies to `server`, the most urgent first. It need not be planned."""

@@ -49,6 +49,7 @@ class MemberObservation(Struct, frozen=True):
     service_addresses: frozenset[tuple[str, int]] = frozenset()  # includes services without a backend here
     holds: Mapping[ServerKey, tuple[Hold, ...]] = {}  # see `lb.policy.holds.holds_by_server`
     has_second_opinion: bool = False  # whether another member cannot reach the failed member either
+    is_supervised: bool = False  # see `lb.policy.members.MemberState.is_supervised`
 
     def disowns(self, line: Registration) -> bool:
         """Return whether the member reports that the application of `line` is no longer at that address.
@@ -95,6 +96,7 @@ class TrackedServer:
     line: Registration | None = None  # the configured line, or None
     # See `MemberObservation.disowns`. This lasts until the member advertises the server again.
     is_disowned: bool = False
+    is_supervised: bool = False  # whether its application stops after its agent, under ``gossip run``
     holds: tuple[Hold, ...] = ()  # as of the last observation that had this server
     configured_at: float = LONG_AGO  # when the server was configured at its current address
     returned_at: float = LONG_AGO  # when the member joined or rejoined
@@ -115,7 +117,7 @@ class TrackedServer:
         """Record an observation made at `now`, and return whether it changed anything."""
         is_offered = is_on_offer(self.member_status, status, self.holds)
         if is_offered and registration is not None:
-            self.is_disowned = False
+            self.is_disowned, self.is_supervised = False, observation.is_supervised
         if not is_offered:
             # Only a live member's tags are current. For other members, gossip repeats old tags.
             registration = self.registration

@@ -14,8 +14,11 @@ from lb.policy.health import Health
 
 FULL_WEIGHT = 100
 """The value of `ServerView.slow_start` for a server that is not in slow start."""
-RESPONSE_TIME_WINDOW = 1024
-"""The latest responses of which `ServerView.response_time` is the moving average."""
+RESPONSE_TIME_WINDOW = 512
+"""The latest responses of which `ServerView.response_time` is the moving average.
+
+HAProxy's manual says 1,024, but its ``TIME_STATS_SAMPLES`` is 512.
+"""
 NO_BACKEND = "no:backend"
 """The name in `WorkerView.backends` of the responses to requests that have reached no backend."""
 
@@ -253,6 +256,13 @@ class Responses(Struct, frozen=True, gc=False):
         return {"2xx": successes, "3xx": self.redirects, "4xx": self.client_errors, "5xx": self.errors}
 
     @property
+    def denials(self) -> "Responses":
+        """The `denied` requests. Their status is unknown, so they are taken from the 4xx, then the 5xx."""
+        client_errors = max(0, min(self.denied, self.client_errors))
+        errors = max(0, min(self.denied - client_errors, self.errors))
+        return Responses(self.denied, errors, client_errors=client_errors, denied=self.denied)
+
+    @property
     def attempts(self) -> Attempts:
         """All attempts, and those that did not end well."""
         without_response = self.retried + self.abandoned
@@ -293,3 +303,5 @@ class WorkerView(Struct, frozen=True, eq=False):
     taken_at: float = 0.0  # monotonic seconds at the start of the reading
     servers: Servers = {}
     backends: Mapping[str, BackendView] = {}
+    requests: int | None = None  # since this process started, even if it has inherited its other counters
+    thread_groups: int = 1  # the groups of threads that count a server's responses separately

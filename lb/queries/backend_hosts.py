@@ -15,29 +15,29 @@ back.
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import NamedTuple
 
-from gossip.drain.comparison import NO_ATTEMPTS, Attempts, Confidence, is_clearly_worse
+from gossip.drain.comparison import NO_ATTEMPTS, Attempts, is_clearly_worse
 from gossip.drain.holds import Hold, Kind, Phase
+from gossip.drain.thresholds import MIN_ERRORS, OLD_ERRORS_CONFIDENCE, STOP_CONFIDENCE
 from gossip.drain.turns import Condition
-from lb.policy.error_rate import MIN_ERRORS, WINDOW, ErrorRates
+from lb.policy.assessment import AssessedPoll, Assessments
+from lb.policy.error_rate import ErrorRates
 from lb.policy.members import MemberState
 from lb.policy.plan import PlanConfig, Server
 from lb.policy.snapshot import PolicySnapshot
-from lb.policy.view import ServerName, Servers, ServerView
+from lb.policy.view import Servers, ServerView, Traffic, WorkerView
 from lb.queries.release_history import OldFault, ReleaseHistory, ReleaseRecord
 
 ABSENT_TIME = 30.0
 """Seconds for which a deploy keeps its turn after its agent has left or failed. Then it counts as failed."""
 REBOOT_TIME = 300.0
 """Seconds for which the failed deploy of a host that is gone still counts. It may be rebooting."""
-STOP_CONFIDENCE = Confidence(1e-4, MIN_ERRORS)
-"""The evidence that a release fails requests. A rollout does not wait for more errors."""
-OLD_ERRORS_CONFIDENCE = Confidence(0.05, MIN_ERRORS)
-"""The evidence that a host already fails more requests than its peers. The question is not repeated."""
+_UNREAD = ServerView(Traffic.MAINTENANCE)
+"""Stands for a server that the reading lacks. It is neither DOWN nor usable."""
 
 
 class Host(NamedTuple):
@@ -123,7 +123,7 @@ class _ReleaseTotals:
         )
 
 
-class Backend:
+class BackendHosts:
     """The hosts of a backend by name, and how many of them may be out of rotation."""
 
     def __init__(self, name: str, hosts: Mapping[str, Host], limit: int) -> None:
@@ -181,21 +181,20 @@ class Snapshot:
     error_rates: ErrorRates
     history: ReleaseHistory
     now: float
-    _backends: dict[str, Backend] = field(default_factory=dict, init=False)
+    _backends: dict[str, BackendHosts] = field(default_factory=dict, init=False)
 
-    def backend(self, name: str) -> Backend:
+    def backend(self, name: str) -> BackendHosts:
         """Return the hosts that have a server or a hold in the backend `name`, except for lost hosts."""
         if name not in self._backends:
             servers, holds = self._planned[name], self._holds[name]
             names = sorted(servers.keys() | holds.keys())
             members = filter(None, map(self.decisions.members.get, names))
-            planned = (server.full_name for of_member in servers.values() for server in of_member)
-            failing = self.error_rates.failing(planned, self.now)
+            assessed = self._assess(name)
             found = (
-                self._host(each, name, servers[each.name], holds[each.name], failing) for each in members
+                self._host(each, name, servers[each.name], holds[each.name], assessed) for each in members
             )
             hosts = {host.name: host for host in found if not host.is_lost}
-            self._backends[name] = Backend(
+            self._backends[name] = BackendHosts(
                 name, hosts, self.decisions.config.unavailable_limit(name, len(hosts))
             )
         return self._backends[name]
@@ -234,6 +233,13 @@ class Snapshot:
             self.history.note_fault((name, member), backend.fault_of(host))
             self.history.note_before((name, member), host.attempts)
 
+    def _assess(self, backend: str) -> Assessments:
+        """Assess the planned servers of `backend`. The operator's own servers are not their peers."""
+        names = (server.full_name for of_member in self._planned[backend].values() for server in of_member)
+        views = self.servers or {}
+        view = WorkerView(servers={name: views.get(name, _UNREAD) for name in names})
+        return AssessedPoll(self.error_rates, view, self.now).backend(backend).servers
+
     @cached_property
     def _planned(self) -> Mapping[str, Mapping[str, list[Server]]]:
         """The servers by backend and member."""
@@ -261,7 +267,7 @@ class Snapshot:
         backend: str,
         servers: Sequence[Server],
         holds: Sequence[Hold],
-        failing: Set[ServerName],
+        assessed: Assessments,
     ) -> Host:
         failed = [target for hold in holds if hold.phase is Phase.FAILED for target in hold.targets]
         is_judged = _is_judged(holds)
@@ -270,7 +276,7 @@ class Snapshot:
             if member.covers(failed, server):
                 conditions.append(Condition.OUT)
             elif is_judged:
-                conditions.append(self._condition_of(server))
+                conditions.append(self._condition_of(server, assessed[server.full_name].view))
             else:
                 conditions.append(Condition.HEALTHY)
         release = member.release_in(backend)
@@ -281,7 +287,8 @@ class Snapshot:
             conditions.append(Condition.OUT if failed or should_serve else Condition.HEALTHY)
         condition = _combined(conditions)
         judged = servers if is_judged else []
-        if any(server.full_name in failing for server in judged):
+        views = (assessed[server.full_name].view for server in servers)
+        if any(assessed[server.full_name].is_failing for server in judged):
             condition = min(condition, Condition.FAILING)
         return Host(
             name=member.name,
@@ -290,27 +297,27 @@ class Snapshot:
             condition=condition,
             release=release,
             has_servers=bool(servers),
-            views=tuple(filter(None, map(self._view_of, servers))),
+            views=tuple(view for view in views if view is not _UNREAD),
             is_down=Condition.OUT in conditions,
             is_ejected=Condition.FAILING in conditions,
-            attempts=sum(map(self.attempts_of, judged), NO_ATTEMPTS),
-            waiting=sum(self.error_rates.waiting(server.full_name) for server in judged),
+            attempts=sum((self._attempts_of(server, assessed) for server in judged), NO_ATTEMPTS),
+            waiting=sum(assessed[server.full_name].waiting for server in judged),
             before=self.history.before((backend, member.name)),
             old_fault=self.history.old_fault((backend, member.name)),
             record=self.history.record((backend, member.name), release),
         )
 
-    def attempts_of(self, server: Server) -> Attempts:
-        """Return the recent attempts of `server`. If it is ejected, return its last attempts, of any age."""
-        window = math.inf if self.decisions.has_fault(server.key) else WINDOW
-        return self.error_rates.recent(server.full_name, self.now, window).attempts
+    def last_attempts(self, server: Server) -> Attempts:
+        """Return the attempts of `server` before it was ejected, however long ago that was."""
+        return self.error_rates.recent(server.full_name, self.now, math.inf).attempts
 
-    def _view_of(self, server: Server) -> ServerView | None:
-        return None if self.servers is None else self.servers.get(server.full_name)
+    def _attempts_of(self, server: Server, assessed: Assessments) -> Attempts:
+        if self.decisions.has_fault(server.key):
+            return self.last_attempts(server)
+        return assessed[server.full_name].recent.attempts
 
-    def _condition_of(self, server: Server) -> Condition:
-        view = self._view_of(server)
-        if view is not None and view.is_down:
+    def _condition_of(self, server: Server, view: ServerView) -> Condition:
+        if view.is_down:
             return Condition.OUT
         return Condition.FAILING if self.decisions.has_fault(server.key) else Condition.HEALTHY
 

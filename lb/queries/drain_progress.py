@@ -32,12 +32,13 @@ class DrainProgress:
         idle_polls: how many polls in a row have found no request, up to `IDLE_POLLS`.
         has_sticky_clients: whether a drained server has sent more responses than it had requests.
         is_alone: whether the last report is `Verdict.NEEDED` because no other server is healthy.
+        is_covered: whether each backend of the servers has another usable server.
     """
 
     def __init__(self) -> None:
         self.idle_polls = 0
         self.has_sticky_clients = False
-        self.is_alone = False
+        self.is_alone = self.is_covered = False
         self._expected_responses: int | None = None  # the count once the requests in flight have finished
         self._is_applied = self._is_in_grace_period = False
         self._serving: list[ServerView] = []
@@ -69,6 +70,7 @@ class DrainProgress:
         self._needed = [server for server in serving if server.backend in replaceable_in]
         self._is_applied = _has_taken_effect(found, decisions, forbids_traffic=forbids_traffic)
         self._is_in_grace_period = any(server.key in decisions.in_grace_period for server in found)
+        self.is_covered = _is_covered(found, views)
         self.is_alone = is_idle = False
         if not self._is_applied:
             self.has_sticky_clients, self._expected_responses = False, None
@@ -132,6 +134,13 @@ def _noun(views: Iterable[ServerView]) -> str:
     if any(view.responses is None for view in busy):
         return "connection"
     return "request or WebSocket" if any(view.has_upgrades for view in busy) else "request"
+
+
+def _is_covered(servers: Collection[Server], views: Servers) -> bool:
+    """Return whether each backend of `servers` has a usable server that is not one of them."""
+    backends = {server.backend for server in servers}
+    groups = ([server for server in servers if server.backend == backend] for backend in backends)
+    return all(_has_usable_peer(group, views) for group in groups)
 
 
 def _has_usable_peer(needed: Sequence[Server], views: Servers) -> bool:

@@ -1,6 +1,6 @@
 """Decides the response to `gossip.drain.protocol.DRAIN`. This module does no I/O.
 
-An agent sends that query when it leaves, and so does ``gossip deploy`` of an earlier release. The leave or
+An agent sends that query when it leaves, and so does a deploy that has no room for a hold. The leave or
 the renamed tag has already made the policy drain the servers (`lb.policy.rules`). The response follows when
 they have no request left. If no other server can take over, the response waits until one can or the query
 times out: in a rolling restart, the server that left just before is about to return.
@@ -14,6 +14,7 @@ from collections.abc import Collection, Iterable
 from gossip.drain.hold_query import Report, Verdict
 from gossip.drain.protocol import (
     ALONE,
+    COVERED,
     CUT,
     DRAINED,
     LAST,
@@ -76,7 +77,8 @@ class Leave:
         """Return the response. `blocker` says why the load balancer applies no changes, if it does not."""
         report = self._report
         if not self.is_deploy or report.verdict not in (Verdict.PENDING, Verdict.NEEDED):
-            return _RESPONSES.get(report.verdict, CUT + b" %d" % report.requests)
+            covered = COVERED if self.progress.is_covered and not self.is_deploy else b""
+            return _RESPONSES.get(report.verdict, CUT + b" %d" % report.requests + covered)
         reason = blocker.encode() or (ALONE if self.progress.is_alone else report.reason.encode())
         return SERVING + REASON_SEPARATOR + reason[:MAX_REASON]
 

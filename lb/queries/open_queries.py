@@ -22,7 +22,15 @@ from lb.policy.plan import ServerKey
 from lb.policy.snapshot import Policy
 from lb.policy.view import Servers
 from lb.queries.backend_hosts import Snapshot
-from lb.queries.hold_inquiry import Blockers, HoldInquiry, is_worth_sending, legacy_request, legacy_response
+from lb.queries.hold_inquiry import (
+    Blockers,
+    FindRoutes,
+    HoldInquiry,
+    holdless_request,
+    holdless_response,
+    is_worth_sending,
+    no_routes,
+)
 from lb.queries.leaves import Departures, Leave
 from lb.queries.release_history import ReleaseHistory
 from lb.queries.seen_deploys import SeenDeploys
@@ -67,11 +75,17 @@ class DrainQueries:
     """The open queries at one load balancer. Times are on the clock of its agent."""
 
     def __init__(
-        self, policy: Policy, error_rates: ErrorRates, now: float, history: ReleaseHistory | None = None
+        self,
+        policy: Policy,
+        error_rates: ErrorRates,
+        now: float,
+        history: ReleaseHistory | None = None,
+        find_routes: FindRoutes = no_routes,
     ) -> None:
         decisions = policy.snapshot
         self._policy = policy
         self._error_rates = error_rates
+        self._find_routes = find_routes
         self.history = history or ReleaseHistory()
         self._seen = SeenDeploys()
         self._seen.observe_all(decisions.members.values(), decisions.config, now)
@@ -138,7 +152,7 @@ class DrainQueries:
             del queries[MAX_QUERIES - 1 :]
             queries.append(query)
         elif query.name == protocol.USE:
-            self._inquire(query, query.payload, legacy_request(query.payload), due, now)
+            self._inquire(query, query.payload, holdless_request(query.payload), due, now)
         elif (request := hold_query.decode(query.payload, HoldRequest)) is not None:
             topic = request.id, request.question, request.targets
             self._inquire(query, topic, request, min(due, now + request.wait), now)
@@ -153,8 +167,10 @@ class DrainQueries:
         if key not in self._inquiries:
             if len(self._inquiries) >= MAX_INQUIRIES:
                 return  # the member asks again
-            is_legacy = query.name == protocol.USE
-            inquiry = HoldInquiry(query.source_node, self._policy, self._seen, is_legacy=is_legacy)
+            is_holdless = query.name == protocol.USE
+            inquiry = HoldInquiry(
+                query.source_node, self._policy, self._seen, self._find_routes, is_holdless=is_holdless
+            )
             self._inquiries[key] = _OpenInquiry(inquiry, request, now)
         entry = self._inquiries[key]
         entry.request, entry.query, entry.due = request, query, due
@@ -187,7 +203,7 @@ class DrainQueries:
             report = entry.inquiry.poll(entry.request, snapshot, blockers)
             if entry.query is not None and (is_worth_sending(report) or now >= entry.due):
                 if entry.query.name == protocol.USE:
-                    payload = legacy_response(report)
+                    payload = holdless_response(report)
                 else:
                     payload = hold_query.encode(replace(report, gone_balancers=gone_balancers()))
                 yield PendingResponse([entry.query], payload)

@@ -8,7 +8,8 @@ from collections.abc import Container
 from enum import Enum, auto
 from typing import NamedTuple
 
-from gossip.drain.comparison import MIN_BASELINE, NO_ATTEMPTS, Attempts
+from gossip.drain.comparison import NO_ATTEMPTS, Attempts
+from gossip.drain.thresholds import MIN_BASELINE
 
 PROVING_TIME = 30.0
 """Seconds for which a release must serve well on a host before it counts as proven there."""

@@ -22,7 +22,7 @@ from lb.policy.plan import ServerKey
 from lb.policy.rotation import Cause
 from lb.policy.snapshot import Policy
 from lb.queries.backend_hosts import Snapshot
-from lb.queries.hold_inquiry import Blockers
+from lb.queries.hold_inquiry import Blockers, FindRoutes, no_routes
 from lb.queries.leaves import Leave
 from lb.queries.open_queries import MARGIN, SLOW_INTERVAL, DrainQueries, PendingResponse
 from lb.queries.release_history import ReleaseHistory
@@ -49,13 +49,14 @@ class DrainResponder:
         balancer: DrainingBalancer,
         history: ReleaseHistory,
         blockers: Callable[[], Blockers] = Blockers,
+        find_routes: FindRoutes = no_routes,
     ) -> None:
         self._agent = agent
         self._balancer = balancer
         self._policy = policy
         self._exclude = exclude
         self._blockers = blockers
-        self._queries = DrainQueries(policy, balancer.error_rates, trio.current_time(), history)
+        self._queries = DrainQueries(policy, balancer.error_rates, trio.current_time(), history, find_routes)
         self._has_queries = trio.Event()
         self._outdated: set[ServerKey] | None = None  # None also ends the drains of a failed responder
         self._logged_until: dict[str, float] = {}  # each leave is logged once, although it asks repeatedly

@@ -52,11 +52,11 @@ class FreshCheck:
 class ServerJudge:
     """Gives one server its verdict.
 
-    The older ``lb-use`` query (`is_legacy`) does not wait for a fresh check or a slow start.
+    The ``lb-use`` query (`is_holdless`) does not wait for a fresh check or a slow start.
     """
 
-    def __init__(self, *, is_legacy: bool) -> None:
-        self._is_legacy = is_legacy
+    def __init__(self, *, is_holdless: bool) -> None:
+        self._is_holdless = is_holdless
         self._check = FreshCheck()
 
     def poll(self, server: Server, view: ServerView | None, snapshot: Snapshot) -> Report:
@@ -77,7 +77,7 @@ class ServerJudge:
     def _health_report(self, exclusions: Sequence[Exclusion], view: ServerView) -> Report | None:
         """Return the report for a server that has not passed its health check, and otherwise None."""
         check = view.check
-        if self._is_legacy:
+        if self._is_holdless:
             has_passed = view.health.is_up or _is_drained_only_by_operator(exclusions)
             is_down = view.is_down and not has_passed
         else:
@@ -101,7 +101,7 @@ class ServerJudge:
             return Report(Verdict.WITHHELD, f"{server.full_name} is healthy: {view.traffic}")
         if not view.traffic.gets_requests:
             return Report(Verdict.PENDING, "it is still drained")
-        if view.slow_start < FULL_WEIGHT and not self._is_legacy:
+        if view.slow_start < FULL_WEIGHT and not self._is_holdless:
             done = view.slow_start - view.slow_start % SLOW_START_STEP
             return Report(Verdict.PENDING, f"healthy, in slow start ({done}% done)")
         return Report(Verdict.YES, "" if view.check.exists else "without a health check")
@@ -129,5 +129,5 @@ def _continues_old_fault(server: Server, snapshot: Snapshot) -> bool:
     The ejection then says nothing about the release. A soak still compares the failure rates.
     """
     old_fault = snapshot.history.old_fault((server.backend, server.member))
-    attempts = snapshot.attempts_of(server)
+    attempts = snapshot.last_attempts(server)
     return old_fault in (OldFault.ERRORS, OldFault.OWN_OUTAGE) and attempts.failed < attempts.total

@@ -99,12 +99,12 @@ def _non_peers(backend: str, release: str, snapshot: Snapshot) -> list[Server]:
 
 
 class UseInquiry:
-    """Polls whether a member is in rotation. `is_legacy` is explained in `ServerJudge`."""
+    """Polls whether a member is in rotation. `is_holdless` is explained in `ServerJudge`."""
 
-    def __init__(self, *, is_legacy: bool) -> None:
+    def __init__(self, *, is_holdless: bool) -> None:
         self.outdated: Sequence[Server] = ()  # old servers whose sticky clients are being moved away
         self._baselines: dict[str, Baseline] = {}  # by backend: how the old servers did before the move
-        self._judges: dict[Server, ServerJudge] = defaultdict(lambda: ServerJudge(is_legacy=is_legacy))
+        self._judges: dict[Server, ServerJudge] = defaultdict(lambda: ServerJudge(is_holdless=is_holdless))
         self._counts: dict[str, ResponseCounts] = defaultdict(ResponseCounts)
 
     def poll(

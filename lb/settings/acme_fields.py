@@ -50,7 +50,6 @@ EabKid = Annotated[
         "--acme-eab-kid",
         "ID",
         is_live=True,
-        warns_on_typo=True,
         refine=parse_eab_kid,
     ),
 ]
@@ -61,7 +60,6 @@ EabKeyFile = Annotated[
         "--acme-eab-key-file",
         "FILE",
         is_live=True,
-        warns_on_typo=True,
         refine=parse_eab_key_file,
     ),
 ]
@@ -71,7 +69,6 @@ EabKey = Annotated[
         "The HMAC key itself, instead of `acme_eab_key_file`.",
         is_secret=True,
         is_live=True,
-        warns_on_typo=True,
         refine=parse_eab_key,
     ),
 ]

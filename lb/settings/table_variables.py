@@ -8,26 +8,30 @@ key may need another. A backend's name cannot be derived from a variable, which 
 ``.``. So the variables are derived from the names of the site's backends.
 """
 
+import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from functools import cache
+from functools import cache, lru_cache
 from types import UnionType
 from typing import NamedTuple, get_args, get_type_hints
 
 from msgspec import Struct
 
+from gossip.agent.config.cross_checks import FOREIGN_VARIABLE
 from gossip.errors import ConfigError
 from gossip.settings.conversion import convert, is_unset
 from gossip.settings.lenient import bare
 from gossip.settings.setting import Declared, settings_of
-from gossip.settings.source import Source
+from gossip.settings.source import Source, environment_source, foreign_variables
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.https import HttpsSettings
 from lb.haproxy.render.render_config import RENDER_ONLY, RenderConfig
 from lb.haproxy.render.table_key import keys_of
-from lb.settings.config import LbConfig
+from lb.settings.config import REMOVED_SETTINGS, LbConfig
 from lb.settings.locations import ENVIRONMENT_PREFIX
 
 _BACKEND_PREFIX = f"{ENVIRONMENT_PREFIX}BACKEND_"
+_REMOVED_VARIABLES = {ENVIRONMENT_PREFIX + key.upper(): text for key, text in REMOVED_SETTINGS.items()}
+_PASSWORD = re.compile("basic_?auth", re.IGNORECASE)
 
 
 class TableKey(NamedTuple):
@@ -45,12 +49,17 @@ class TableKey(NamedTuple):
 
 def table_keys(backends: Iterable[str]) -> list[TableKey]:
     """Return the keys of all tables, for a site with `backends`. A key that ``[lb]`` also has is left out."""
+    return list(_table_keys(tuple(backends)))
+
+
+@lru_cache(maxsize=1)  # one load needs the keys a dozen times, and each status command loads the settings
+def _table_keys(backends: tuple[str, ...]) -> tuple[TableKey, ...]:
     taken = {*settings_of(LbConfig), *RENDER_ONLY}
     keys = [key for key in _keys_of(RenderConfig, ("haproxy",), "") if key.item.name not in taken]
     keys += _keys_of(HttpsSettings, ("https",), "https_")
     for name in backends:
         keys += _keys_of(BackendSettings, ("backend", name), f"backend_{_as_variable(name).lower()}_")
-    return keys
+    return tuple(keys)
 
 
 def _as_variable(text: str) -> str:
@@ -79,10 +88,39 @@ def is_backend_variable(name: str) -> bool:
     return bare(name).startswith(_BACKEND_PREFIX) and bare(name).endswith(endings)
 
 
-def ignored_variables(environ: Mapping[str, str], backends: Collection[str]) -> dict[str, str]:
-    """Return a warning for each variable that is meant for a table but cannot set its key, by variable.
+def read_variables(environ: Mapping[str, str], backends: Collection[str]) -> Source:
+    """Return what `environ` sets in ``[lb]`` and in its tables, for a site with `backends`.
 
-    These mistakes are not errors, because 0.5.0 has started with such variables.
+    Raises:
+        ConfigError: a variable is misspelt or has been removed, or a password would be ignored.
+    """
+    ignored = _ignored_variables(environ, backends)
+    usable = {name: value for name, value in environ.items() if name not in ignored}
+    in_tables = [key.item for key in table_keys(backends)]
+    source = environment_source(LbConfig, usable, ENVIRONMENT_PREFIX, extra=in_tables)
+    for name, warning in unused_variables(environ, backends).items():
+        if environ.get(name) == "":
+            continue
+        if name in _REMOVED_VARIABLES:
+            raise ConfigError(warning)
+        if _PASSWORD.search(name):
+            raise ConfigError(f"{warning} (a password needs {_BACKEND_PREFIX}NAME_BASIC_AUTH)")
+    return source
+
+
+def unused_variables(environ: Mapping[str, str], backends: Collection[str]) -> dict[str, str]:
+    """Return a warning for each ``GOSSIP_LB_`` variable that sets nothing, by variable."""
+    ignored = _ignored_variables(environ, backends)
+    others = {name: value for name, value in environ.items() if name not in ignored}
+    in_tables = [key.item for key in table_keys(backends)]
+    unknown = foreign_variables(LbConfig, others, ENVIRONMENT_PREFIX, extra=in_tables)
+    return {name: FOREIGN_VARIABLE.format(name) for name in unknown} | ignored
+
+
+def _ignored_variables(environ: Mapping[str, str], backends: Collection[str]) -> dict[str, str]:
+    """Return a warning for each variable that is spelt correctly but cannot set anything, by variable.
+
+    For example, a backend's variables may stay in the environment after its last route has been removed.
     """
     keys = table_keys(backends)
     reasons = {name: _why_ignored(bare(name), keys, backends) for name in environ}
@@ -92,6 +130,8 @@ def ignored_variables(environ: Mapping[str, str], backends: Collection[str]) -> 
 def _why_ignored(variable: str, keys: Iterable[TableKey], backends: Collection[str]) -> str | None:
     if not variable.startswith(ENVIRONMENT_PREFIX):
         return None
+    if variable in _REMOVED_VARIABLES:
+        return _REMOVED_VARIABLES[variable]
     named = [key for key in keys if key.variable == _as_variable(variable)]
     if len(named) > 1:
         return (

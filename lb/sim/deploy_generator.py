@@ -30,8 +30,8 @@ from lb.sim.servers import Release
 
 DEPLOY_SEED_INTERVAL = 3
 """One in so many seeds is a deploy scenario."""
-WAITS = ("0s", "0s", "0s", "10s", "30s")
-"""The values of ``wait_for_server``."""
+WAITS = ("0s", "", "", "10s", "30s")
+"""The values of ``wait_for_server``. The empty value is the default."""
 SLOW_REQUEST_SHARES = (0.05, 0.5)
 """The fractions of slow requests. With few, leaves are quick. With many, an early stop aborts one."""
 IDLE_TIME, FULL_LENGTH_SHARE = 10.0, 0.1

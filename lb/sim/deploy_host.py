@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 
     from gossip.deploy.host import DeployHost, Headers
     from gossip.deploy.outcome import DeployOutcome, Options
+    from gossip.deploy.skips import Skips
     from gossip.drain.targets import Endpoint
     from gossip.serf.effects import Effect
     from gossip.sim.cluster import Cluster
@@ -267,7 +268,7 @@ class SimulatedDeploy:
         return self._responses
 
     async def probe(
-        self, endpoint: Endpoint, check: str, headers: Headers, wait: float, scope: CheckScope
+        self, endpoint: Endpoint, check: str, headers: Headers, wait: float, scope: CheckScope, skips: Skips
     ) -> ProbeResult:
         """Return whether `endpoint` is ready."""
         process = self._servers.ports_of(self._cluster.hosts[self.host_name]).get(endpoint[1])
@@ -275,8 +276,8 @@ class SimulatedDeploy:
             await _suspend(PROBE_TIMEOUT)
             return ProbeResult("no response")
         if process is not None and check and not process.passes_check:
-            return ProbeResult("status 503")
-        return ProbeResult("" if process is not None else "connection refused")
+            return ProbeResult("status 503", status=503)
+        return ProbeResult("connection refused") if process is None else ProbeResult(status=200)
 
     def listener(self, endpoint: Endpoint) -> object:
         """Return the process that listens at `endpoint`, or an empty tuple."""

@@ -4,8 +4,9 @@ A load balancer takes part if it has the tag ``lb_drain=4``, and its default coo
 hosts need the tags ``pool`` and ``outlives=agent``. `lb.sim.deploy_host` simulates each deploy's process.
 RELEASE is a `Release`, and the deploy's command runs for TAKES seconds::
 
-    gossip-deploy HOST RELEASE TAKES WARM [check] [soak] [force] [patient] [as=NAME]
-                                     "patient" lengthens ``--drain-timeout``, and NAME is ``--release``
+    gossip-deploy HOST RELEASE TAKES WARM [check] [soak] [force] [patient] [unchecked] [as=NAME]
+                                     "patient" lengthens ``--drain-timeout``, "unchecked" turns the
+                                     default check off, and NAME is ``--release``
     rollout HOST,HOST SLOTS RETRIES RELEASE TAKES WARM [flags]
                                      a runner deploys SLOTS hosts at a time, and ignores failures
     kill-deploy, stop-deploy, close-output HOST    the oldest deploy gets SIGKILL, SIGTERM or a closed pipe
@@ -195,6 +196,7 @@ class Deploys:
             drain_timeout=LONG_DRAIN_TIMEOUT if "patient" in flags else STEP_TIMEOUT,
             up_timeout=STEP_TIMEOUT,
             check=("/health",) if "check" in flags else (),
+            check_ignore=("/",) if "unchecked" in flags else (),
             soak=SOAK_TIME if "soak" in flags else 0.0,
         )
         deploy = SimulatedDeploy(self._site, name, run_deploy, options, command)

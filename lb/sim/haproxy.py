@@ -12,7 +12,7 @@ requests and no health checks, and the state file keeps it in maintenance in a n
 never ends a maintenance. A failed member's server stays in the worker after its removal, in maintenance, and
 returns from there.
 
-With ``wait_for_server``, a request that finds no server waits (`lb.sim.waiting`), and one failed connection
+In a backend that waits, a request that finds no server is held (`lb.sim.waiting`), and one failed connection
 marks a server DOWN. A request that has waited is not retried once a server has received it.
 """
 
@@ -27,9 +27,10 @@ from random import Random
 from msgspec import Struct
 
 from gossip.sim.schedule import Schedule
+from lb.haproxy.backend.defaults import RETRIES
 from lb.policy.health import Health
 from lb.policy.holds import WantedStates
-from lb.policy.plan import Plan, Server, ServerKey
+from lb.policy.plan import DEFAULT_WAIT, Plan, Server, ServerKey
 from lb.policy.view import CheckState, ServerName, ServerView, Traffic, WorkerIdentity, WorkerView
 from lb.sim.servers import ConnectFailure, Outcome, ServerProcess, SocketAddress
 from lb.sim.waiting import WaitingRoom
@@ -41,7 +42,6 @@ TCP_RETRY = 1.0
 CONNECT_TIMEOUT, STICKY_CONNECT_TIMEOUT = 4.0, 12.0
 MAX_SPREAD = 0.01
 """Seconds within which a new worker starts the first check of each server."""
-RETRIES = 3
 TURNAROUND = 1.0
 """Seconds before a retry on the same server. A retry on another server is immediate."""
 KEEPALIVE_TIMEOUT = 20.0
@@ -121,6 +121,7 @@ class SimulatedHAProxy:
         connect: Callable[[SocketAddress], ServerProcess | ConnectFailure],
         wait_for_server: float = 0.0,
         *,
+        waits_by_default: bool = False,
         has_sessions: bool = False,
     ) -> None:
         self.on_worker: Callable[[], None] = lambda: None  # called when a new worker starts
@@ -147,7 +148,12 @@ class SimulatedHAProxy:
         self._worker: SimulatedWorker | None = SimulatedWorker({})
         self._old: list[SimulatedWorker] = []
         self._waiting = WaitingRoom(
-            schedule, wait_for_server, self.is_serving, self._in_flight, self._end_wait
+            schedule,
+            DEFAULT_WAIT if waits_by_default else wait_for_server,
+            self.is_serving,
+            self._in_flight,
+            self._end_wait,
+            counts_from_outage=waits_by_default,
         )
 
     # --- the interface for the load balancer
@@ -388,12 +394,14 @@ class SimulatedHAProxy:
         in_rotation = [
             s for s in worker.servers.values() if s.name.backend == request.backend and s.gets_requests
         ]
+        if in_rotation:
+            self._waiting.note_serving(request.backend)
         others = [server for server in in_rotation if server is not request.server]
         sticky = worker.server_for(request.cookie) if request.cookie and not request.tries else None
         if sticky is not None and sticky.is_up:
             request.server = sticky
             self._connect_to(sticky, request, worker)
-        elif not in_rotation and self._waiting.limit:
+        elif not in_rotation and self._waiting.is_open(request.backend):
             self._waiting.hold(worker.requests.pop(request.number))
         elif not in_rotation:
             self._end(request, worker, "503: no server")

@@ -17,7 +17,7 @@ from lb.policy.error_rate import ErrorRates
 from lb.policy.reconciler import Reconciler
 from lb.policy.rotation import Cause
 from lb.policy.traffic.hung import POLL_INTERVAL
-from lb.policy.traffic.inputs import Affinity, BackendRules, Membership, ProbeResults
+from lb.policy.traffic.inputs import Affinity, BackendRules, Eject, Membership, ProbeResults
 from lb.policy.traffic.judge import Judge
 from lb.policy.traffic.states import Event, State
 from lb.policy.view import Servers
@@ -58,7 +58,8 @@ class TrafficMonitor:
         self._on_exclusion = on_exclusion
         self._judge = Judge(self.error_rates)
         affinity = Affinity.SESSION if policy.sticky_backends else Affinity.NONE
-        self._rules = dict.fromkeys(policy.config.backends, BackendRules(may_eject=True, affinity=affinity))
+        rules = BackendRules(eject=Eject.FAILING, affinity=affinity)
+        self._rules = dict.fromkeys(policy.config.backends, rules)
         self._recorded_at = self._judged_at = -inf
         self._poll()
 

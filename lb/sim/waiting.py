@@ -29,7 +29,8 @@ RequestT = TypeVar("RequestT", bound=Request)
 class WaitingRoom(Generic[RequestT]):
     """Holds each request for up to `limit` seconds. The requests belong to no worker, so a reload keeps them.
 
-    `on_end` is called with a request that stops waiting, and with whether its backend has a server.
+    `on_end` is called with a request that stops waiting, and with whether its backend has a server. With
+    `counts_from_outage`, as by default, no request waits beyond the first `limit` seconds of an outage.
     """
 
     def __init__(
@@ -39,6 +40,8 @@ class WaitingRoom(Generic[RequestT]):
         is_serving: Callable[[str], bool],
         in_flight: Callable[[str], int],
         on_end: Callable[[RequestT, bool], None],
+        *,
+        counts_from_outage: bool,
     ) -> None:
         self.limit = limit
         self.requests: dict[int, RequestT] = {}
@@ -47,10 +50,24 @@ class WaitingRoom(Generic[RequestT]):
         self._in_flight = in_flight
         self._on_end = on_end
         self._next_release: dict[str, float] = {}  # by backend
+        self._counts_from_outage = counts_from_outage
+        self._served_at: dict[str, float] = {}  # by backend
+
+    def note_serving(self, backend: str) -> None:
+        """Record that `backend` has a server now."""
+        self._served_at[backend] = self._schedule.now
+
+    def is_open(self, backend: str) -> bool:
+        """Return whether a request may wait for `backend` now."""
+        return self._schedule.now < self._deadline(backend)
+
+    def _deadline(self, backend: str) -> float:
+        began = self._served_at.get(backend, -inf) if self._counts_from_outage else self._schedule.now
+        return began + self.limit
 
     def hold(self, request: RequestT) -> None:
         """Let `request` wait. If it has waited before, it keeps its deadline."""
-        request.waits_until = min(request.waits_until, self._schedule.now + self.limit)
+        request.waits_until = min(request.waits_until, self._deadline(request.backend))
         self.requests[request.number] = request
         self._poll(request, inf)
 

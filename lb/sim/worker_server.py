@@ -3,12 +3,16 @@
 from collections import Counter
 from math import inf
 
+from lb.haproxy.backend.defaults import CHECK_INTERVAL, FAST_CHECKS
+from lb.haproxy.config.proxy import seconds_of
 from lb.policy.health import Health
 from lb.policy.plan import Server
 from lb.policy.view import AttemptCounters, Check, CheckState, ServerName, ServerView, Traffic
 from lb.sim.servers import ConnectFailure, Outcome, SocketAddress
 
-INTER, FASTINTER, DOWNINTER, FALL, RISE = 2.0, 0.05, 0.5, 5, 1
+INTER = seconds_of(CHECK_INTERVAL) or 0.0
+FASTINTER, DOWNINTER = (seconds_of(FAST_CHECKS[key]) or 0.0 for key in ("fastinter", "downinter"))
+FALL, RISE = int(FAST_CHECKS["fall"]), int(FAST_CHECKS["rise"])
 _FAULTS = (Outcome.NO_CONNECTION, Outcome.CLOSED, Outcome.TIMED_OUT, Outcome.TRUNCATED)
 _CHECK_STATES = {
     None: CheckState.PASSED,

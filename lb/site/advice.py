@@ -88,7 +88,7 @@ def _check_redirect_hosts(site: Site) -> Iterator[Finding]:
 
 
 def _check_cookie_names(site: Site) -> Iterator[Finding]:
-    """Warn about the name that the README of 0.8.0 has advised."""
+    """Warn about a cookie whose name PHP applications confuse with a common parameter."""
     render = site.settings.render
     for name in site.settings.backends:
         table = render.settings_of(name)

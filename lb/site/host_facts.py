@@ -1,13 +1,12 @@
 """Completes the settings for a generated haproxy.cfg with what this host allows. All functions block.
 
-Three things depend on the host: the ports that can serve IPv6, the text of the pages, and the headers that
-the servers accept in a health check. None of them may stop a site that works. Where a setting cannot be
-applied as written, the site keeps what it has, and the operator gets a warning.
+Four things depend on the host: the ports that can serve IPv6, the text of the pages, HAProxy's support for
+Lua, and the headers that the servers accept in a health check. None of them may stop a site that works. Where
+a setting cannot be applied as written, the site keeps what it has, and the operator gets a warning.
 
 The user of HAProxy's workers, and the way to validate a file, come from the running HAProxy.
 """
 
-import re
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache, partial
@@ -23,6 +22,7 @@ from lb.haproxy.config.includes import FileSet
 from lb.haproxy.config.ipv6 import ipv6_ports, why_no_ipv6
 from lb.haproxy.config.pages import find_page, read_page
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
+from lb.haproxy.config.parser import sections
 from lb.haproxy.config.proxy import CheckRequest
 from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.process.inspection import (
@@ -32,8 +32,9 @@ from lb.haproxy.process.inspection import (
     worker_user_and_group,
     working_directory,
 )
+from lb.haproxy.process.master_process import has_lua
 from lb.haproxy.process.validate import FILE_PLACEHOLDER, Validator
-from lb.haproxy.render.backend_settings import HTTPS_HEADER, BackendSettings
+from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.binds import listener_of, wildcard_port
 from lb.haproxy.render.check_headers import keep_working_headers
 from lb.haproxy.render.render_config import RenderConfig
@@ -46,8 +47,6 @@ from lb.settings.config import LbConfig
 
 MAX_CONCURRENT_TRIALS = 16
 """Backends whose health checks are tried at the same time. A dead host delays a trial by seconds."""
-_UNQUOTED_BIND = re.compile(r"\{\{\s*bind\s*\}\}")
-"""Matches how the first release's template printed an address, which allowed no options."""
 
 
 def make_renderer(
@@ -63,27 +62,23 @@ def make_renderer(
     render, template = render_for_host(config, carried), config.read_template()
     previous = parse_config(found.content or b"")
     warnings: list[str] = []
-    prints_https = template is None or "check_rules" in template
-    prints_host = prints_https or "health_check_host" in (template or "")
-    if prints_host and found.generated_content is not None:
-        render = _keep_working_checks(config, render, previous, warnings, prints_https=prints_https)
-    if not prints_https:
-        warnings += (
-            f"health_check_https in [lb.backend.{name}] has no effect: {config.template} does not print "
-            "backend.check_rules"
-            for name, table in config.backend.items()
-            if table.health_check_https
-        )
+    if found.generated_content is not None:
+        render = _keep_working_checks(config, render, previous, warnings)
     host = HostFacts(
         _find_ipv6_ports(config, template, previous, files, warnings),
         _read_pages(render, previous, warnings),
         reads_log=config.start_haproxy or IS_IN_IMAGE,
+        # A custom validation command may run HAProxy elsewhere, where the script has another path.
+        has_lua=not config.validate_command and has_lua(config.haproxy_binary),
+        other_sections=tuple(
+            each for file in files.others for each in sections(file.content, str(file.path))
+        ),
     )
     return Renderer(render, template, host), tuple(warnings)
 
 
 def _keep_working_checks(
-    config: LbConfig, render: RenderConfig, previous: ParsedConfig, warnings: list[str], *, prints_https: bool
+    config: LbConfig, render: RenderConfig, previous: ParsedConfig, warnings: list[str]
 ) -> RenderConfig:
     """Return `render` with those headers of the `previous` health checks that the servers may still need."""
     addresses: dict[str, list[str]] = {}
@@ -97,8 +92,6 @@ def _keep_working_checks(
             request = proxy.check_request
             if request is None or not wanted.health_check or wanted.has_own_check_request:
                 continue
-            if not prints_https:  # the template decides about that header
-                wanted = msgspec.structs.replace(wanted, health_check_https=HTTPS_HEADER in request.headers)
             count = cache(partial(_count_passing, addresses[backend] if has_plain_check(proxy) else []))
             written = config.backend.get(backend, BackendSettings())
             hosts = routed_hosts(config.routes, backend)
@@ -138,10 +131,7 @@ def _find_ipv6_ports(
     texts = ((template or "").encode(), *(file.content for file in files.others))
     own = [*map(listener_of, binds), *(each for text in texts for each in listeners(text, files.variables))]
     ports = {port for port in map(wildcard_port, binds) if port is not None} - ipv6_ports(own)
-    if template is not None and _UNQUOTED_BIND.search(template):
-        reasons = dict.fromkeys(ports, "the template cannot print bind options; write {{ bind|safe }}")
-    else:
-        reasons = why_no_ipv6(ports, listeners(previous.content, files.variables))
+    reasons = why_no_ipv6(ports, listeners(previous.content, files.variables))
     warnings += (
         f"port {port} serves only IPv4, because {reason}: to silence this, listen on 0.0.0.0:{port}"
         for port, reason in sorted(reasons.items())

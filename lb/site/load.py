@@ -80,7 +80,9 @@ def prepare_site(
         files = find_files(settings, previous)
         renderer, warnings = _user_config_renderer(settings, mode.user_config, files, mode.digest_variable)
     plan = settings.plan() if agent is None else with_agent_listeners(agent, settings.plan())
-    plan = _with_static_entries(plan, renderer, files)
+    plan = _with_static_entries(plan, renderer, files, found)
+    waiting = renderer.waiting_in(make_plan([], plan).plan)
+    plan = replace(plan, waiting_by_default=frozenset(name for name in waiting if waiting[name].is_default))
     return Site(settings, mode, renderer, plan, files, certificates, warnings)
 
 
@@ -144,7 +146,9 @@ def _certificate_settings(settings: LbConfig) -> CertificateSettings | None:
     )
 
 
-def _with_static_entries(plan: PlanConfig, renderer: ConfigRenderer, files: FileSet) -> PlanConfig:
+def _with_static_entries(
+    plan: PlanConfig, renderer: ConfigRenderer, files: FileSet, found: FileOnDisk
+) -> PlanConfig:
     """Return `plan` so that no member gets one of HAProxy's own listeners, or the name of a static server."""
     content = renderer.render(make_plan([], plan).plan)
     own = {
@@ -153,12 +157,13 @@ def _with_static_entries(plan: PlanConfig, renderer: ConfigRenderer, files: File
         for listener in (*listeners(text, files.variables), *peers(text, files.variables))
     }
     servers = configured_servers(content)
-    static = {(s.name.backend, s.host, s.port): s.name.server for s in servers if s.host is not None}
+    if isinstance(renderer, ManagedBlockRenderer):
+        closed = renderer.closed_backends(found.content or b"")
+        plan = replace(plan, static_servers=renderer.own_endpoints({}), closed_backends=closed)
     return replace(
         plan,
         own_listeners=plan.own_listeners | own,
         reserved_names=frozenset(server.name.server for server in servers),
-        static_servers=static if isinstance(renderer, ManagedBlockRenderer) else {},
     )
 
 

@@ -23,8 +23,12 @@ from lb.haproxy.render.renderer import ConfigRenderer, Renderer
 from lb.haproxy.render.table_key import changed_keys_of
 from lb.haproxy.render.template_check import check_template
 from lb.policy.plan import Plan, PlanConfig
+from lb.policy.traffic.inputs import Eject
+from lb.policy.view import Servers
 from lb.settings.config import LbConfig
 from lb.site.mode import GeneratedConfig, InPlaceConfig
+
+_EJECT_BY_SETTING = {False: Eject.NEVER, None: Eject.DEAD, True: Eject.FAILING}
 
 
 class Site(Struct, frozen=True):
@@ -39,10 +43,10 @@ class Site(Struct, frozen=True):
     warnings: tuple[str, ...]  # the settings that cannot be applied as written, each with the reason
 
     @property
-    def eject_settings(self) -> dict[str, bool]:
-        """Whether failing servers are ejected, by backend."""
-        tables = self.settings.backend
-        return {name: name in tables and bool(tables[name].eject) for name in self.settings.backends}
+    def eject_settings(self) -> dict[str, Eject]:
+        """Which servers may be ejected, by backend. The judge never ejects a server in TCP mode."""
+        configured = {name: table.eject for name, table in self.settings.backend.items()}
+        return {name: _EJECT_BY_SETTING[configured.get(name)] for name in self.settings.backends}
 
     def with_certificates(self, certificates: Published | None) -> "Site":
         """Return the site with newer `certificates` for the same settings. Nothing else is read again."""
@@ -50,6 +54,15 @@ class Site(Struct, frozen=True):
             return self
         renderer = self.renderer.with_https(https_of(self.settings, certificates))
         return replace(self, renderer=renderer, certificates=certificates)
+
+    def with_addresses(self, views: Servers) -> "Site":
+        """Return the site with the addresses that HAProxy has resolved for the operator's own servers."""
+        if not isinstance(self.renderer, ManagedBlockRenderer):
+            return self
+        static = self.renderer.own_endpoints(views)
+        if static == self.plan.static_servers:
+            return self
+        return replace(self, plan=replace(self.plan, static_servers=static))
 
     def interim_settings(self, fresh: "Site") -> LbConfig | None:
         """Return the settings plus the new HTTP backends of `fresh`, or None if no request moves to those."""

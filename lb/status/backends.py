@@ -1,48 +1,32 @@
-"""Judges each backend by what its clients receive, and words the headline of the displays. No I/O."""
+"""Judges each backend by what its clients receive. No I/O."""
 
 import math
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence, Set
+from collections import Counter
+from collections.abc import Container, Iterable, Mapping, Sequence, Set
 
 from msgspec import Struct
 
-from gossip.drain.health_query import HealthLine, Severity, percent, worst_first
+from gossip.drain.health_query import HealthLine, Severity, percent
+from gossip.drain.thresholds import HYSTERESIS_TIME, RECOVERED_SHARE, WINDOW
 from gossip.text.phrases import counted, listed
-from lb.policy.error_rate import WINDOW, ErrorRates, is_failing
-from lb.policy.traffic.findings import NO_FINDINGS, Findings, Kept
+from lb.policy.assessment import AssessedPoll, Assessments, is_failing
+from lb.policy.error_rate import ErrorRates
+from lb.policy.traffic.ejection_text import ejected_text
+from lb.policy.traffic.report import EMPTY_REPORT, JudgeReport, Kept
 from lb.policy.view import (
     NO_RESPONSES,
     CheckState,
     Responses,
     ServerName,
     Servers,
-    ServerView,
     Traffic,
-    WorkerView,
 )
 
-MAX_HEADLINE_PARTS = 3
-"""Problems that the headline names. Further problems are only counted."""
 MAX_NAMES = 3
 """Servers or hosts that one statement names. Further ones are only counted."""
 ERROR_TAIL = WINDOW + 3.0
 """Seconds after a cause of errors was last seen in which its errors may still count as recent responses."""
-RECOVERED_SHARE, HYSTERESIS_TIME = 0.01, 60.0
-"""A failing backend recovers below this share of errors, or after so many seconds below the usual threshold.
-
-Otherwise, an error rate near the threshold would change the severity every few seconds.
-"""
 SHARED_CAUSE = "all servers fail alike, so the cause is probably shared"
-KEPT_BECAUSE = {
-    Kept.OFF: "ejection is off; if the backend can spare a host, set eject = true in [lb.backend.NAME]",
-    Kept.AFFINITY: "clients are tied to it, and it may still serve some of them",
-    Kept.WARMING_UP: "it is new, and may be warming up",
-    Kept.OVERLOAD: "the other servers cannot carry its load",
-    Kept.NO_GAIN: "the other servers failed requests while it was ejected",
-    Kept.NEEDED: "too few servers would remain",
-    Kept.LIMIT: "other ejections use up max_unavailable",
-    Kept.NO_EVIDENCE: "nothing shows that the other servers would do better",
-}
 
 
 class BackendHealth(Struct, frozen=True):
@@ -110,7 +94,7 @@ class BackendHealth(Struct, frozen=True):
     @property
     def line(self) -> HealthLine:
         """The backend's severity, and a text such as "api: 0 of 2 servers healthy". The first rule wins."""
-        count = _count_text(self.healthy, self.servers, self.drained)
+        count = count_text(self.healthy, self.servers, self.drained)
         hint = f" ({SHARED_CAUSE})" if self.fail_alike else ""
         rules = (
             (self.is_in_maintenance, Severity.WARNING, f"in maintenance, {count}"),
@@ -133,13 +117,11 @@ class BackendHealth(Struct, frozen=True):
         return HealthLine(Severity.OK, f"{self.name}: {count}")
 
     def _overload_text(self) -> str:
-        if self.excess_delay:
-            return f" (overloaded: requests wait {self.excess_delay:.0f} s longer than usual)"
-        return " (not ejected, because the other servers would be overloaded)" if self.is_overloaded else ""
+        delay = self.excess_delay
+        return f" (overloaded: requests wait {delay:.0f} s longer than usual)" if delay else ""
 
     def _ejected_text(self) -> str:
-        reasons = {"being slow" if name in self.backlogged else "failing requests" for name in self.ejected}
-        return f"{named(self.ejected)} ejected for {' or '.join(sorted(reasons))}" if self.ejected else ""
+        return ejected_text(named(self.ejected), self.ejected, self.backlogged) if self.ejected else ""
 
     def _backlog_text(self) -> str:
         in_rotation = [name for name in self.backlogged if name not in self.ejected]
@@ -156,14 +138,14 @@ class BackendHealth(Struct, frozen=True):
         if in_rotation := [name for name in self.failing if name not in self.ejected]:
             parts.append(f"at {named(in_rotation)}")
         if self.ejected:
-            parts.append(f"with {named(self.ejected)} now ejected")
+            parts.append(f"with {self._ejected_text()}")
         if self.down:
             parts.append(f"with {counted(self.down, 'server')} down")
         return ", ".join(parts)
 
 
 class BackendJudge:
-    """Combines a view of HAProxy with the error `rates` into the health of each backend."""
+    """Combines the servers' assessments and the backends' `rates` into the health of each backend."""
 
     def __init__(self, rates: ErrorRates) -> None:
         self._rates = rates
@@ -173,51 +155,38 @@ class BackendJudge:
     def health(
         self,
         names: Iterable[str],
-        view: WorkerView,
-        in_maintenance: Set[str],
-        now: float,
+        poll: AssessedPoll,
+        in_maintenance: Set[str] = frozenset(),
         ejected: Set[ServerName] = frozenset(),
-        findings: Findings = NO_FINDINGS,
+        report: JudgeReport = EMPTY_REPORT,
+        removed: Container[ServerName] = (),
     ) -> list[BackendHealth]:
-        """Return the health of the backends `names`, worst first."""
-        self._maintenance_seen |= dict.fromkeys(in_maintenance, now)
-        servers: dict[str, dict[ServerName, ServerView]] = defaultdict(dict)
-        for name, server in view.servers.items():
-            servers[name.backend][name] = server
-        backends = [
-            self._judge(
-                name,
-                servers[name],
-                ejected & servers[name].keys(),
-                findings,
-                now,
-                is_http=name in view.backends,
-                is_in_maintenance=name in in_maintenance,
-            )
-            for name in names
-        ]
+        """Return the health of the backends `names`, worst first. Idle `removed` servers do not count."""
+        self._maintenance_seen |= dict.fromkeys(in_maintenance, poll.now)
+        backends = [self._judge(name, poll, in_maintenance, ejected, report, removed) for name in names]
         return sorted(backends, key=lambda backend: (backend.line.severity.rank, backend.name))
 
     def _judge(
         self,
         name: str,
-        servers: Servers,
+        poll: AssessedPoll,
+        in_maintenance: Set[str],
         ejected: Set[ServerName],
-        findings: Findings,
-        now: float,
-        *,
-        is_http: bool,
-        is_in_maintenance: bool,
+        report: JudgeReport,
+        removed: Container[ServerName],
     ) -> BackendHealth:
-        from_servers = sum((self._rates.recent(each, now) for each in servers), NO_RESPONSES)
-        recent = self._recent(name, from_servers, now)
-        failing = self._rates.failing(servers, now) | ejected
-        states = Counter(server.traffic for server in servers.values())
+        backend, is_http = poll.backend(name), name in poll.view.backends
+        servers = {
+            key: each for key, each in backend.servers.items() if each.view.requests or key not in removed
+        }
+        recent = self._recent(name, backend.recent, poll.now)
+        ejected = ejected & servers.keys()
+        failing = {key for key, each in servers.items() if each.is_failing} | ejected
+        states = Counter(each.view.traffic for each in servers.values())
         drained, down = states[Traffic.DRAINED] + states[Traffic.MAINTENANCE], states[Traffic.DOWN]
-        serving = {each: server for each, server in servers.items() if server.traffic.gets_requests}
+        serving = {key: each.view for key, each in servers.items() if each.view.traffic.gets_requests}
         passed = [server.check for server in serving.values() if server.check.state is CheckState.PASSED]
-        sending_5xx = (each for each in failing or servers if self._rates.has_sent_5xx(each, now))
-        is_failing_now = is_http and self._track_failing(name, recent, now)
+        is_failing_now = is_http and self._track_failing(name, recent, poll.now)
         return BackendHealth(
             name,
             healthy=len(servers) - drained - down,
@@ -228,23 +197,23 @@ class BackendJudge:
             slow=sum(server.check.has_timed_out for server in serving.values()),
             recent=recent if is_http else None,
             is_failing=is_failing_now,
-            failing=tuple(sorted(each.server for each in failing)),
-            ejected=tuple(sorted(each.server for each in ejected)),
+            failing=_names(failing),
+            ejected=_names(ejected),
             kept={
-                each.server: findings.kept.get(each, Kept.NO_EVIDENCE)
+                each.server: report.kept.get(each, Kept.NO_EVIDENCE)
                 for each in sorted(serving.keys() & failing - ejected)
             },
-            excess_delay=findings.overloaded.get(name, 0.0),
-            fail_alike=(is_failing_now or not serving) and self._fail_alike(servers, failing, now),
+            excess_delay=report.overloaded.get(name, 0.0),
+            fail_alike=(is_failing_now or not serving) and _fail_alike(servers, failing),
             is_on_backup=states[Traffic.BACKUP] > 0,
-            is_in_maintenance=is_in_maintenance,
+            is_in_maintenance=name in in_maintenance,
             has_only_redirects=bool(passed) and all(check.is_redirect for check in passed),
-            from_servers=from_servers,
-            sending_5xx=tuple(sorted(each.server for each in sending_5xx)),
-            has_sent_5xx=self._rates.has_sent_5xx(name, now),
-            requests=sum(server.requests for server in servers.values()),
-            waiting=sum(map(self._rates.waiting, servers)),
-            backlogged=tuple(sorted(each.server for each in findings.backlogs if each in servers)),
+            from_servers=backend.recent,
+            sending_5xx=_names(key for key in failing or servers if servers[key].has_sent_5xx),
+            has_sent_5xx=self._rates.has_sent_5xx(name, poll.now),
+            requests=sum(each.view.requests for each in servers.values()),
+            waiting=sum(each.waiting for each in servers.values()),
+            backlogged=_names(report.backlogs.keys() & servers.keys()),
         )
 
     def _track_failing(self, backend: str, recent: Responses, now: float) -> bool:
@@ -255,20 +224,28 @@ class BackendJudge:
             self._failing_seen.pop(backend, None)
         return now < self._failing_seen.get(backend, -math.inf) + HYSTERESIS_TIME
 
-    def _fail_alike(self, servers: Servers, failing: Set[ServerName], now: float) -> bool:
-        in_use = {name: each for name, each in servers.items() if each.is_down or each.traffic.gets_requests}
-        if len(in_use) < 2:
-            return False
-        if all(each.is_down and each.check.has_failed for each in in_use.values()):
-            return len({(each.check.state, each.check.http_status) for each in in_use.values()}) == 1
-        some_are_worse = 0 < len(in_use.keys() & failing) < len(in_use)
-        return not some_are_worse and all(self._rates.recent(name, now).attempts.failed for name in in_use)
-
     def _recent(self, backend: str, from_servers: Responses, now: float) -> Responses:
         """Return the recent responses without those of the maintenance page, which reach no server."""
         if now < self._maintenance_seen.get(backend, -math.inf) + ERROR_TAIL:
             return from_servers
         return self._rates.recent(backend, now)
+
+
+def _names(servers: Iterable[ServerName]) -> tuple[str, ...]:
+    return tuple(sorted(each.server for each in servers))
+
+
+def _fail_alike(servers: Assessments, failing: Set[ServerName]) -> bool:
+    in_use = {
+        key: each for key, each in servers.items() if each.view.is_down or each.view.traffic.gets_requests
+    }
+    if len(in_use) < 2:
+        return False
+    views = [each.view for each in in_use.values()]
+    if all(view.is_down and view.check.has_failed for view in views):
+        return len({(view.check.state, view.check.http_status) for view in views}) == 1
+    some_are_worse = 0 < len(in_use.keys() & failing) < len(in_use)
+    return not some_are_worse and all(each.recent.attempts.failed for each in in_use.values())
 
 
 def shares(servers: Servers) -> dict[ServerName, float]:
@@ -278,20 +255,6 @@ def shares(servers: Servers) -> dict[ServerName, float]:
     for name, weight in weights.items():
         totals[name.backend] += weight
     return {name: round(100 * weight / totals[name.backend], 1) for name, weight in weights.items()}
-
-
-def headline(backends: Sequence[BackendHealth], others: Iterable[HealthLine]) -> HealthLine:
-    """Return one line about traffic: the backends that have a problem, or else the total of all backends.
-
-    `others` are problems that are not about the servers of one backend. The worst problem comes first.
-    """
-    lines = [backend.line for backend in backends]
-    problems = [line for line in lines if line.severity is not Severity.OK]
-    parts = worst_first([*(problems or _total(backends)), *others])
-    texts = [part.text for part in parts[:MAX_HEADLINE_PARTS]]
-    if more := len(parts) - len(texts):
-        texts.append(f"{more} more")
-    return HealthLine(parts[0].severity, "; ".join(texts))
 
 
 def error_ratio(responses: Responses) -> float:
@@ -307,14 +270,8 @@ def named(names: Sequence[str]) -> str:
     return f"{', '.join(first)} and {last}" if first else last
 
 
-def _total(backends: Sequence[BackendHealth]) -> list[HealthLine]:
-    if len(backends) == 1:
-        return [backends[0].line]
-    healthy, drained = sum(each.healthy for each in backends), sum(each.drained for each in backends)
-    return [HealthLine(Severity.OK, _count_text(healthy, healthy + drained, drained))]
-
-
-def _count_text(healthy: int, servers: int, drained: int) -> str:
+def count_text(healthy: int, servers: int, drained: int) -> str:
+    """Return a text such as "2 of 3 servers healthy, 1 drained"."""
     if not servers:
         return "no servers"
     return f"{healthy} of {counted(servers, 'server')} healthy" + (f", {drained} drained" if drained else "")

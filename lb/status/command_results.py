@@ -1,7 +1,7 @@
 """The responses to the commands that change something, for both the daemon and the command line.
 
-The field names are the JSON keys. A field has a default if an earlier release lacks it, because the daemon
-may not have been restarted since an upgrade.
+The field names are the JSON keys. Give a new field a default, because the daemon may not have been restarted
+since an upgrade.
 """
 
 from __future__ import annotations
@@ -16,6 +16,9 @@ MAX_OUTCOME_BYTES = 800
 """Size of an encoded outcome. With the balancer's name, it fits into Serf's response of 1,024 bytes."""
 SHORT_LIST = 3
 """Servers named in each group of an outcome that is too large with all names."""
+STOPPED_ADVICE = (
+    "HAProxy is stopped or hung, or its admin socket has moved; read HAProxy's log, and restart it"
+)
 SEE_STATUS = "run 'gossip-lb status' on that balancer"
 
 

@@ -30,7 +30,7 @@ SETTLE_TIMEOUT = 2.0
 """Seconds that HAProxy has to apply server states and finish first health checks before a report."""
 POLL_INTERVAL = 0.05
 LAST_SERVER = (
-    "its backend would have fewer working servers than min_backends; the drain takes effect when another "
+    "its backend would have fewer working servers than min_servers; the drain takes effect when another "
     "server is UP, so start or undrain one"
 )
 NOT_APPLIED = "HAProxy has not applied the change yet; check with 'gossip-lb status'"

@@ -10,7 +10,7 @@ from msgspec import DecodeError, Struct, json
 
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.render.basic_auth import protected_paths
-from lb.status.model import NoteKind, NoteRow
+from lb.status.model import FindingRow, NoteKind
 
 DIGEST_LENGTH = 16
 
@@ -39,20 +39,20 @@ def _summarize(pairs: list[tuple[str, str]]) -> ListSummary:
     return ListSummary(len(pairs), sha256(json.encode(sorted(pairs))).hexdigest()[:DIGEST_LENGTH])
 
 
-def routing_notes(own: Routing, responses: Mapping[str, bytes]) -> Iterator[NoteRow]:
-    """Yield a note for each difference between `own` and the other load balancers' `responses`."""
+def routing_findings(own: Routing, responses: Mapping[str, bytes]) -> Iterator[FindingRow]:
+    """Yield a finding for each difference between `own` and the other load balancers' `responses`."""
     for peer, response in sorted(responses.items()):
         try:
             theirs = json.decode(response, type=Routing)
-        except (DecodeError, UnicodeError, RecursionError):  # an older release responds with its health
+        except (DecodeError, UnicodeError, RecursionError):  # the sender is not gossip-lb
             continue
         for what, setting, local, remote in (
             ("routes", "[lb.routes]", own.routes, theirs.routes),
             ("password-protected paths", "basic_auth", own.protected_paths, theirs.protected_paths),
         ):
             if local != remote:
-                text = (
-                    f"{peer} has different {what}: it has {remote.count}, and this load balancer has "
-                    f"{local.count}; unless that is intended, give both the same {setting}, and reload"
+                counts = f"it has {remote.count}, and this load balancer has {local.count}"
+                remedy = f"unless that is intended, give both the same {setting}, and reload"
+                yield FindingRow(
+                    NoteKind.PEER_SETTINGS, peer, f"{peer} has different {what}: {counts}", remedy
                 )
-                yield NoteRow(NoteKind.PEER_SETTINGS, text)

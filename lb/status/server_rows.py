@@ -9,15 +9,15 @@ from gossip.drain.health_query import HealthLine, Severity, percent
 from gossip.serf.node import SerfNode
 from gossip.system.wall_clock import MILLISECONDS, WallClock, duration
 from gossip.text.phrases import counted, duration_text
+from lb.policy.assessment import AssessedPoll
 from lb.policy.decision import Note, Topic
-from lb.policy.error_rate import ErrorRates
 from lb.policy.explain import phrases
 from lb.policy.plan import Server, ServerKey
 from lb.policy.rotation import Cause, Exclusion
 from lb.policy.rules import WaitReason
 from lb.policy.snapshot import PolicySnapshot
-from lb.policy.view import FULL_WEIGHT, Responses, ServerName, Servers, ServerView, Traffic
-from lb.status.backends import KEPT_BECAUSE, BackendHealth, error_ratio, shares
+from lb.policy.view import FULL_WEIGHT, Responses, ServerName, ServerView, Traffic
+from lb.status.backends import BackendHealth, error_ratio, shares
 from lb.status.model import ServerRow
 from lb.status.server_history import failure_text
 
@@ -38,26 +38,18 @@ OPERATOR_NOTE = "drained by an operator"
 
 
 class ServerRows:
-    """Describes the `servers` of one view. `now` is in seconds on the monotonic clock."""
+    """Describes the servers of one poll."""
 
     def __init__(
-        self,
-        node: SerfNode,
-        decisions: PolicySnapshot,
-        servers: Servers,
-        rates: ErrorRates,
-        backends: Sequence[BackendHealth],
-        now: float,
+        self, node: SerfNode, decisions: PolicySnapshot, poll: AssessedPoll, backends: Sequence[BackendHealth]
     ) -> None:
         self._node = node
         self._decisions = decisions
-        self._servers = servers
-        self._shares = shares(servers)
-        self._rates = rates
+        self._poll = poll
+        self._servers = poll.view.servers
+        self._shares = shares(self._servers)
         self._failing = {ServerName(each.name, server) for each in backends for server in each.failing}
-        self._kept = {each.name: each.kept for each in backends}
-        self._now = now
-        self._clock = WallClock(now, time.time())
+        self._clock = WallClock(poll.now, time.time())
         self._notes: dict[ServerKey, list[Note]] = defaultdict(list)
         for note in decisions.notes:
             if note.topic is not Topic.SUSPECT:  # the key "gossip" shows a suspicion
@@ -80,7 +72,7 @@ class ServerRows:
         status = "none" if member is None else member.status.name.lower()
         changes = [] if member is None else [self._clock.moment(member.changed_at)]
         changes += [] if view is None else [self._clock.now - duration(view.unchanged_for)]
-        recent = self._recent(server, view)
+        recent = self._recent(server)
         return ServerRow(
             backend=server.backend,
             name=server.name,
@@ -115,7 +107,7 @@ class ServerRows:
             severity, text = Severity.WARNING, "gets no requests"
         if release := self._release(server):
             details.append(f"release {release}")
-        attempts = (self._recent(server, view) or Responses()).attempts
+        attempts = (self._recent(server) or Responses()).attempts
         if server.full_name in self._failing and attempts.failed:
             severity = Severity.CRITICAL
             details.insert(0, f"{percent(attempts.failure_rate)} of its recent requests failed")
@@ -125,10 +117,9 @@ class ServerRows:
         member = self._decisions.members.get(server.member)
         return "" if member is None else member.release_in(server.backend)
 
-    def _recent(self, server: Server, view: ServerView | None) -> Responses | None:
-        if view is None or view.responses is None:
-            return None
-        return self._rates.recent(server.full_name, self._now)
+    def _recent(self, server: Server) -> Responses | None:
+        assessment = self._poll.server(server.full_name)
+        return assessment.recent if assessment is not None and assessment.view.is_http else None
 
     def _note_codes(self, server: Server, view: ServerView | None) -> list[str]:
         """Return the notes in the short form that programs may match, such as "held: disputed"."""
@@ -149,8 +140,6 @@ class ServerRows:
             details.append(failure_text(view) or "waiting for a health check")
         elif view is not None and view.check.has_timed_out and view.is_usable:
             details.append("busy: its health check times out, but it is kept in rotation")
-        if reason := self._kept.get(server.backend, {}).get(server.name):
-            details.append(f"not ejected, because {KEPT_BECAUSE[reason]}")
         exclusions = self._decisions.exclusions(server.key)
         causes = phrases(exclusions, server.member)
         if view is not None and view.is_drained and server.host:

@@ -12,10 +12,11 @@ from typing import NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gossip.drain.thresholds import MARKED_FACTOR, MARKED_RESPONSES
 from gossip.system.wall_clock import WallClock, duration
 from lb.policy.view import NO_RESPONSES, Responses
 from lb.status.model import Measure, SampleRow, TrafficChangeRow
-from lb.status.traffic_facts import COMPARED, MARKED_FACTOR, is_markedly_higher, shown_response_time, value_of
+from lb.status.traffic_facts import COMPARED, is_markedly_higher, shown_response_time, value_of
 from lb.status.traffic_text import change_text
 
 SAMPLE_TIME = 10.0
@@ -24,8 +25,6 @@ COMPARED_SAMPLES = 3
 """Samples before and after a moment that are compared."""
 STARTUP_SAMPLES = 2
 """Samples in which servers and traffic arrive after the start of gossip-lb. They are not compared."""
-MARKED_RESPONSES = 20
-"""The traffic must differ by this many responses in the shorter of two periods. Less may be one page."""
 
 
 class Reading(NamedTuple):
@@ -36,6 +35,15 @@ class Reading(NamedTuple):
     servers: int = 0
 
 
+class TrafficChange(NamedTuple):
+    """`measure` has changed markedly at about the time `at`."""
+
+    at: float
+    measure: Measure
+    before: float
+    after: float
+
+
 class Sample(Struct, frozen=True, gc=False):
     """The responses between two times on the monotonic clock, and the serving servers at the end."""
 
@@ -43,15 +51,7 @@ class Sample(Struct, frozen=True, gc=False):
     end: float
     responses: Responses
     servers: int
-
-
-class Change(NamedTuple):
-    """`measure` has changed markedly at about the time `at`."""
-
-    at: float
-    measure: Measure
-    before: float
-    after: float
+    changes: tuple[TrafficChange, ...] | None = None  # None until all samples that are compared are complete
 
 
 class TrafficHistory:
@@ -72,6 +72,7 @@ class TrafficHistory:
         for name, reading in readings.items():
             samples[name] = self._samples.get(name) or deque(maxlen=int(HISTORY_TIME / SAMPLE_TIME))
             samples[name].extend(self._current(name, reading, now))
+            _store_changes(samples[name])
         self._samples = samples
         self._totals = {name: reading.total for name, reading in readings.items()}
         self._recorded_at = now
@@ -92,17 +93,20 @@ class TrafficHistory:
         yield Sample(self._recorded_at, now, responses, reading.servers)
 
 
-def last_changes(samples: Sequence[Sample]) -> list[Change]:
+def last_changes(samples: Sequence[Sample]) -> list[TrafficChange]:
     """Return the last marked change of each measure, newest first."""
     samples = samples[STARTUP_SAMPLES:]
     changes = [
-        Change(after.end, Measure.SERVERS, before.servers, after.servers)
+        TrafficChange(after.end, Measure.SERVERS, before.servers, after.servers)
         for before, after in pairwise(samples)
         if before.servers != after.servers
     ][-1:]
-    if any(each.responses.total for each in samples):
-        moments = list(_moments(samples))
-        changes += filter(None, (_last_change(each, moments) for each in (Measure.TRAFFIC, *COMPARED)))
+    moments = [
+        _changes_at(samples, position) if (stored := samples[position].changes) is None else stored
+        for position in range(len(samples) - 2, 0, -1)
+    ]
+    marked = dict.fromkeys(change.measure for moment in moments for change in moment)
+    changes += (_last_change(measure, moments) for measure in marked)
     return sorted(changes, key=lambda change: -change.at)
 
 
@@ -123,15 +127,27 @@ class _Period(NamedTuple):
         return higher >= MARKED_FACTOR * lower and extra_responses >= MARKED_RESPONSES
 
 
-def _moments(samples: Sequence[Sample]) -> Iterator[tuple[float, _Period, _Period]]:
-    """Yield the middle of each sample, newest first, with the periods before and after that sample.
+def _store_changes(samples: deque[Sample]) -> None:
+    """Compare the newest sample that has all its successors, so that no status has to repeat that."""
+    latest = list(samples)[STARTUP_SAMPLES:]
+    position = len(latest) - 1 - COMPARED_SAMPLES
+    if position > 0:
+        samples[STARTUP_SAMPLES + position] = replace(latest[position], changes=_changes_at(latest, position))
+
+
+def _changes_at(samples: Sequence[Sample], position: int) -> tuple[TrafficChange, ...]:
+    """Return the marked changes between the periods before and after one sample.
 
     A change usually falls inside a sample, so that sample has neither the old value nor the new one.
     """
-    for position in range(len(samples) - 2, 0, -1):
-        before = samples[max(0, position - COMPARED_SAMPLES) : position]
-        after = samples[position + 1 : position + 1 + COMPARED_SAMPLES]
-        yield (samples[position].start + samples[position].end) / 2, _period(before), _period(after)
+    before = _period(samples[max(0, position - COMPARED_SAMPLES) : position])
+    after = _period(samples[position + 1 : position + 1 + COMPARED_SAMPLES])
+    at = (samples[position].start + samples[position].end) / 2
+    return tuple(
+        TrafficChange(at, measure, before.value_of(measure), after.value_of(measure))
+        for measure in (Measure.TRAFFIC, *COMPARED)
+        if after.is_markedly_higher(measure, before) or before.is_markedly_higher(measure, after)
+    )
 
 
 def _period(samples: Sequence[Sample]) -> _Period:
@@ -140,20 +156,19 @@ def _period(samples: Sequence[Sample]) -> _Period:
     )
 
 
-def _last_change(measure: Measure, moments: Sequence[tuple[float, _Period, _Period]]) -> Change | None:
+def _last_change(measure: Measure, moments: Sequence[Sequence[TrafficChange]]) -> TrafficChange:
     """Return the last change of `measure`. Of the moments in a row that show it, take the clearest."""
-    found: list[Change] = []
-    for at, before, after in moments:
-        has_risen = after.is_markedly_higher(measure, before)
-        is_marked = has_risen or before.is_markedly_higher(measure, after)
-        if found and (not is_marked or has_risen != (found[0].after > found[0].before)):
+    found: list[TrafficChange] = []
+    for moment in moments:
+        change = next((each for each in moment if each.measure is measure), None)
+        if found and (change is None or (change.after > change.before) != (found[0].after > found[0].before)):
             break
-        if is_marked:
-            found.append(Change(at, measure, before.value_of(measure), after.value_of(measure)))
-    return max(found, key=lambda change: abs(change.after - change.before), default=None)
+        if change is not None:
+            found.append(change)
+    return max(found, key=lambda change: abs(change.after - change.before))
 
 
-def change_row(change: Change, clock: WallClock) -> TrafficChangeRow:
+def change_row(change: TrafficChange, clock: WallClock) -> TrafficChangeRow:
     """Return `change` as the status shows it."""
     values = round(change.before, 4), round(change.after, 4)
     return TrafficChangeRow(

@@ -5,7 +5,15 @@ from collections.abc import Iterator, Sequence
 from gossip.drain.health_query import percent
 from gossip.system.wall_clock import MILLISECONDS
 from gossip.text.phrases import duration_text
-from lb.status.model import Measure, OwnResponse, TrafficChangeRow, TrafficRow
+from lb.status.model import (
+    BackendRow,
+    DifferenceRow,
+    Measure,
+    OwnResponse,
+    ServerRow,
+    TrafficChangeRow,
+    TrafficRow,
+)
 
 MIN_OWN_RESPONSES = 3
 """Fewer are not mentioned. A response that is still being sent can make two counters differ."""
@@ -78,6 +86,19 @@ def changes_text(changes: Sequence[TrafficChangeRow], now: float) -> Iterator[st
         yield "; ".join(
             f"{each.text} ({duration_text(now - each.at / MILLISECONDS)} ago)" for each in changes
         )
+
+
+def unstated_differences(server: ServerRow) -> list[DifferenceRow]:
+    """Return how `server` differs from its peers, apart from the errors that a finding already states."""
+    differences = server.recent_traffic.differences if server.recent_traffic else ()
+    return [each for each in differences if not (server.is_failing and each.measure == Measure.ERRORS)]
+
+
+def unstated_changes(backend: BackendRow) -> list[TrafficChangeRow]:
+    """Return the changes of the traffic of `backend`, apart from the errors that a finding already states."""
+    changes = backend.recent_traffic.changes if backend.recent_traffic else ()
+    is_stated = backend.is_failing or bool(backend.failing_servers)
+    return [each for each in changes if not (is_stated and each.measure == Measure.ERRORS)]
 
 
 def _value_text(measure: Measure, value: float) -> str:

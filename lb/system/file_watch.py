@@ -15,9 +15,7 @@ import ctypes
 import errno
 import fcntl
 import math
-import os
 import signal
-import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
@@ -25,6 +23,7 @@ from pathlib import Path
 from typing import Generic, Self, TypeVar
 
 import trio
+from inotify_simple import Event, INotify, flags, masks
 
 from gossip.system.safe_read import open_without_blocking
 
@@ -34,7 +33,6 @@ UNRELATED_EVENT_PAUSE = 0.5
 """Seconds to sleep after events for other entries, which a busy directory such as /tmp has all the time."""
 MAX_LINKS = 40
 """Maximum number of symbolic links in one path, as in the kernel."""
-_READ_BYTES = 64 * 1024
 _STATFS_WORDS = 32  # more than the size of ``struct statfs``, whose first word is the file system's type
 _LOCAL_FILE_SYSTEMS = {
     0x9123683E: "btrfs",
@@ -48,15 +46,10 @@ _LOCAL_FILE_SYSTEMS = {
     0x58465342: "xfs",
     0x2FC12FC1: "zfs",
 }
-_IN_MODIFY, _IN_ATTRIB, _IN_MOVE, _IN_CREATE, _IN_DELETE = 0x2, 0x4, 0xC0, 0x100, 0x200
-_IN_MASK_ADD = 0x2000_0000
-_ENTRY_EVENTS = _IN_ATTRIB | _IN_MOVE | _IN_CREATE | _IN_DELETE
-_EVENT = struct.Struct("iIII")
-"""The fixed part of ``struct inotify_event``: watch descriptor, mask, cookie, and length of the name."""
-_OVERFLOW = -1  # the watch descriptor of the event that says that events were lost
-_ANY_NAME = b"/"
+_ENTRY_EVENTS = flags.ATTRIB | masks.MOVE | flags.CREATE | flags.DELETE
+_ANY_NAME = "/"
 
-_libc = ctypes.CDLL(None, use_errno=True)
+_libc = ctypes.CDLL(None)
 
 Stamps = dict[Path, tuple[int, ...]]
 Fingerprint = TypeVar("Fingerprint")
@@ -155,60 +148,54 @@ class FileWatch:
     """Watches a set of paths, which need not exist. Use it as a context manager, in one task."""
 
     def __init__(self) -> None:
-        self._inotify: int = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)  # negative if that fails
-        self._entries: set[tuple[int, bytes]] = set()  # watch descriptors, with the names that matter
+        self._inotify: INotify | None = None
+        with suppress(OSError):  # the user's limit of inotify instances may have been reached
+            self._inotify = INotify()
+        self._entries: set[tuple[int, str]] = set()  # watch descriptors, with the names that matter
         self._is_reliable = False
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._inotify >= 0:
-            os.close(self._inotify)
+        if self._inotify is not None:
+            self._inotify.close()
 
     def follow(self, paths: Iterable[Path]) -> None:
         """Watch exactly `paths`. For a directory, that includes its entries. This method blocks."""
+        if self._inotify is None:
+            return
         before, self._entries = self._entries, set()
-        self._is_reliable = self._inotify >= 0
-        for entry in dict.fromkeys(chain.from_iterable(map(_resolve, paths))):
-            self._add(*entry)
+        self._is_reliable = True
+        for path, name in dict.fromkeys(chain.from_iterable(map(_resolve, paths))):
+            events = _ENTRY_EVENTS | flags.MASK_ADD | (flags.MODIFY if name == _ANY_NAME else 0)
+            try:
+                self._entries.add((self._inotify.add_watch(path, events), name))
+                self._is_reliable &= _is_local(path)
+            except (FileNotFoundError, NotADirectoryError):
+                pass  # the parent's watch covers the path
+            except OSError:
+                self._is_reliable = False
         for unused in {watch for watch, _ in before} - {watch for watch, _ in self._entries}:
-            _libc.inotify_rm_watch(self._inotify, unused)
+            with suppress(OSError):  # the kernel has removed the watch of a deleted file
+                self._inotify.rm_watch(unused)
 
     async def wait(self, deadline: float = math.inf) -> None:
         """Wait until a path may have changed since the last wait, or until the Trio time `deadline`."""
         with trio.move_on_at(min(deadline, trio.current_time() + SAFETY_INTERVAL)):
-            while self._is_reliable:
+            while self._inotify is not None and self._is_reliable:
                 await trio.lowlevel.wait_readable(self._inotify)
-                if any(self._is_related(*event) for event in self._read_events()):
+                if any(map(self._is_related, self._inotify.read(timeout=0))):
                     return
                 await trio.sleep(UNRELATED_EVENT_PAUSE)
 
-    def _add(self, path: Path, name: bytes) -> None:
-        events = _ENTRY_EVENTS | _IN_MASK_ADD | (_IN_MODIFY if name == _ANY_NAME else 0)
-        watch = _libc.inotify_add_watch(self._inotify, bytes(path), events)
-        if watch >= 0:
-            self._entries.add((watch, name))
-            self._is_reliable &= _is_local(path)
-        elif ctypes.get_errno() not in (errno.ENOENT, errno.ENOTDIR):  # the parent's watch covers these
-            self._is_reliable = False
-
-    def _read_events(self) -> Iterator[tuple[int, bytes]]:
-        """Empty the kernel's queue, and yield the watch descriptor and the name of each event."""
-        events, at = bytearray(), 0
-        with suppress(BlockingIOError):
-            while True:
-                events += os.read(self._inotify, _READ_BYTES)
-        while at < len(events):
-            watch, _, _, length = _EVENT.unpack_from(events, at)
-            at += _EVENT.size + length
-            yield watch, bytes(events[at - length : at].rstrip(b"\0"))
-
-    def _is_related(self, watch: int, name: bytes) -> bool:
-        return watch == _OVERFLOW or not self._entries.isdisjoint(((watch, name), (watch, _ANY_NAME)))
+    def _is_related(self, event: Event) -> bool:
+        if event.mask & flags.Q_OVERFLOW:  # events were lost
+            return True
+        return (event.wd, event.name) in self._entries or (event.wd, _ANY_NAME) in self._entries
 
 
-def _resolve(path: Path) -> Iterator[tuple[Path, bytes]]:
+def _resolve(path: Path) -> Iterator[tuple[Path, str]]:
     """Yield each directory and name that the kernel looks up to resolve `path`, and then the result."""
     if "\0" in str(path):
         return
@@ -218,7 +205,7 @@ def _resolve(path: Path) -> Iterator[tuple[Path, bytes]]:
         if name.startswith("/") or name == "..":
             current = current.parent if name == ".." else Path("/")
             continue
-        yield current, os.fsencode(name)
+        yield current, name
         try:
             remaining += reversed((current / name).readlink().parts)
             links += 1

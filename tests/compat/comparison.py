@@ -4,10 +4,6 @@ import inspect
 import json
 from collections.abc import Iterator
 
-GONE = "nothing"
-NO_DEFAULT = "no default"
-"""Stands for null, which `changes.toml` cannot express."""
-
 
 def differences(then: object, now: object, path: str) -> Iterator[tuple[str, object]]:
     """Yield the path and the current value of everything that has changed or was removed."""
@@ -16,7 +12,7 @@ def differences(then: object, now: object, path: str) -> Iterator[tuple[str, obj
             if isinstance(now, dict) and key in now:
                 yield from differences(value, now[key], f"{path}/{key}")
             else:
-                yield f"{path}/{key}", GONE
+                yield f"{path}/{key}", "removed"
     elif isinstance(then, list):
         if not isinstance(now, list) or not all(item in now for item in then):
             yield path, now
@@ -26,12 +22,17 @@ def differences(then: object, now: object, path: str) -> Iterator[tuple[str, obj
         if not isinstance(now, str) or not accepts(now, then):
             yield path, now
     elif now != then:
-        yield path, NO_DEFAULT if now is None else now
+        yield path, now
+
+
+def parse_signature(text: str) -> inspect.Signature:
+    """Return the signature that `surface.calls` has described as `text`."""
+    return inspect.signature(eval(f"lambda {text[1:-1]}: 0"))
 
 
 def accepts(now: str, then: str) -> bool:
     """Return whether the signature `now` accepts every call that the signature `then` accepted."""
-    present, earlier = (inspect.signature(eval(f"lambda {text[1:-1]}: 0")) for text in (now, then))
+    present, earlier = parse_signature(now), parse_signature(then)
     for call in calls_of(earlier):
         try:
             bound = present.bind(*call.args, **call.kwargs)

@@ -1,12 +1,6 @@
 """Describes the public interfaces of both programs as plain values that can be compared.
 
-Run as a script, it writes `released/COMMIT/*.json` from the version that its environment has installed:
-
-    git worktree add --detach ../released 81c6da5
-    script=$PWD/tests/compat/surface.py
-    cd ../released && make .venv/ready && .venv/bin/python $script
-
-`test_released.py` compares these files with the current version's interfaces.
+`write_baseline.py` stores the documented ones at a release. `test_released.py` compares those with today's.
 """
 
 import ast
@@ -14,7 +8,6 @@ import inspect
 import json
 import re
 import signal
-import subprocess
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import redirect_stderr, redirect_stdout
@@ -30,42 +23,22 @@ import click
 import msgspec
 from msgspec import Struct
 
-import gossip
+from tests.support.paths import ROOT
 
-INSTALLED = Path(gossip.__file__).parents[1]
-"""The checkout whose programs are examined, which may differ from the checkout containing this file."""
-RELEASED = Path(__file__).parent / "released"
+BASELINE = Path(__file__).parent / "baseline"
 
 PUBLIC_NAMES = (
-    *("gossip.agent.config.AgentConfig", "gossip.agent.config_sources.load_config"),
-    *("gossip.agent.service.Agent", "gossip.agent.service.Panel", "gossip.agent.service.run"),
-    *(
-        "gossip.agent.service.main",
-        "gossip.cli.main.main",
-        "gossip.cli.main.run",
-        "lb.cli.main",
-        "lb.cli.run",
-    ),
-    *("gossip.ipc.client", "gossip.ipc.bodies.Member", "gossip.ipc.case_bodies.Explanation"),
-    *("gossip.ipc.coordinate_bodies.FoundCoordinate", "gossip.ipc.doctor_bodies.Diagnosis"),
-    *("gossip.ipc.protocol.Command", "gossip.ipc.protocol.Pushed", "gossip.ipc.bodies.StreamEvent"),
-    *("gossip.ipc.query_bodies.SendQuery", "gossip.ipc.query_bodies.QueryRecord"),
-    *("gossip.ipc.query_bodies.KeyReport", "gossip.ipc.bodies.LogLine"),
-    *(
-        "gossip.serf.effects",
-        "gossip.swim.effects",
-        "gossip.swim.config.SwimConfig",
-        "gossip.wire.packet.seal",
-    ),
-    *("gossip.sim.observer", "gossip.sim.cluster.Cluster.command"),
-    *("gossip.cli.simulator.command.sim_commands",),
-    *("gossip.recording.recording.decode_recording", "gossip.recording.replay.Replay"),
-    *("gossip.serf.config.SerfConfig", "gossip.serf.node.LocalMember", "gossip.serf.node.SerfNode"),
-    *("gossip.wire.packet.unseal",),
+    "gossip.recording.replay.Replay",
+    "gossip.serf.config.SerfConfig",
+    "gossip.serf.effects",
+    "gossip.serf.node.LocalMember",
+    "gossip.serf.node.SerfNode",
+    "gossip.swim.config.SwimConfig",
+    "gossip.swim.effects",
+    "gossip.wire.packet.seal",
+    "gossip.wire.packet.unseal",
 )
-"""Public names in addition to `gossip.__all__` and `lb.__all__`. The next release pins every name here."""
-NOT_CONSTRUCTED = ("Agent", "Explanation", "Diagnosis", "KeyReport")
-"""Classes that other programs receive but never construct, so their constructors are not pinned."""
+"""The names that the manual documents in addition to `gossip.__all__` and `lb.__all__`."""
 
 VARIABLE = re.compile(r"(GOSSIP|SERF|LB|NOTIFY|NO)_[A-Z_]*")
 
@@ -122,7 +95,7 @@ def _parameter(each: click.Parameter) -> dict[str, object]:
 
 def settings() -> dict[str, object]:
     """Return the settings of the agent and of the balancer, and all other variables of the environment."""
-    from gossip.agent.config import AgentConfig
+    from gossip.agent.config.settings import AgentConfig
     from lb.settings.config import LbConfig
 
     return {
@@ -139,12 +112,11 @@ def _settings(kind: type[Struct], prefix: str) -> dict[str, object]:
     for name, item in settings_of(kind).items():
         setting = item.setting
         found[name] = {
-            "takes": _kind(item.kind),
             "default": _plain(item.default),
             "flag": setting.flag,
             "off": item.off_flag,
             "variable": "" if setting.is_table else prefix + name.upper(),
-            "in serf": f"{setting.serf.name} {item.serf_key} {getattr(setting, 'serf_variable', '')}".strip(),
+            "key in serf": item.serf_key,
             "adds": setting.adds,
             "live": setting.is_live,
             "choices": list(setting.choices) or None,
@@ -153,11 +125,6 @@ def _settings(kind: type[Struct], prefix: str) -> dict[str, object]:
         if isinstance(item.default, Struct):
             found |= {f"{name}.{key}": about for key, about in _fields(type(item.default)).items()}
     return found
-
-
-def _kind(kind: object) -> str:
-    """Return a type without the module that declares it."""
-    return kind.__name__ if isinstance(kind, type) else re.sub(r"[a-z_]+\.", "", str(kind))
 
 
 def _plain(value: object) -> object:
@@ -177,25 +144,16 @@ def _fields(kind: type[Struct]) -> dict[str, dict[str, object]]:
 
 
 @cache
-def _texts() -> dict[tuple[str, str], set[str]]:
-    """Return the string literals of each module, keyed by the module's name and its logger's name."""
-    found = {}
-    for path in (*(INSTALLED / "gossip").rglob("*.py"), *(INSTALLED / "lb").rglob("*.py")):
-        module = ast.parse(path.read_text())
-        name = ".".join(path.relative_to(INSTALLED).with_suffix("").parts)
-        constants = (each.value for each in ast.walk(module) if isinstance(each, ast.Constant))
-        found[name, _logger(name, module)] = {value for value in constants if type(value) is str}
-    return found
-
-
 def literals() -> set[str]:
     """Return every string literal in the source of both programs."""
-    return set().union(*_texts().values())
+    trees = (ast.parse(file.read_text()) for top in ("gossip", "lb") for file in (ROOT / top).rglob("*.py"))
+    constants = (each.value for tree in trees for each in ast.walk(tree) if isinstance(each, ast.Constant))
+    return {value for value in constants if type(value) is str}
 
 
 def keywords() -> set[str]:
     """Return the names of the keyword arguments in `gossip.run`, whose log takes its keys that way."""
-    trees = (ast.parse(file.read_text()) for file in INSTALLED.glob("gossip/run/*.py"))
+    trees = (ast.parse(file.read_text()) for file in ROOT.glob("gossip/run/*.py"))
     return {node.arg for tree in trees for node in ast.walk(tree) if isinstance(node, ast.keyword)}
 
 
@@ -203,27 +161,15 @@ def keywords() -> set[str]:
 
 
 def logs() -> dict[str, object]:
-    """Return each message with its levels and keys, as the reference lists them, and its loggers."""
-    page = (INSTALLED / "docs/reference/log-messages.md").read_text()
+    """Return each message with its levels and keys, as the reference lists them."""
+    page = (ROOT / "docs/reference/log-messages.md").read_text()
     rows = re.findall(r"^\| `([^`]+)` \| ([a-z, ]+) \| ([^|]*) \|", page, re.MULTILINE)
     found: dict[str, object] = {}
     given: list[str] = []
     for message, levels, keys in rows:
         given = given if keys == "the same" else [key for key in keys.split(", ") if key]
-        loggers = sorted({logger for (_, logger), texts in _texts().items() if logger and message in texts})
-        found[message] = {"levels": levels.split(", "), "keys": given, "loggers": loggers}
+        found[message] = {"levels": levels.split(", "), "keys": given}
     return found
-
-
-def _logger(name: str, module: ast.Module) -> str:
-    """Return the name of the module's logger, or "" if the module does not log."""
-    for each in ast.walk(module):
-        match each:
-            case ast.Call(func=ast.Attribute(attr="getLogger"), args=[ast.Constant(value=str(word))]):
-                return word
-            case ast.Call(func=ast.Attribute(attr="getLogger"), args=[ast.Name(id="__name__")]):
-                return name
-    return ""
 
 
 # --- IPC and scenarios ----------------------------------------------------------------------------------
@@ -328,7 +274,7 @@ def describe(thing: object) -> dict[str, object]:
     """Return the signature of a function; for a class, also its public attributes and their signatures."""
     if not isinstance(thing, type):
         return {"call": calls(thing)}
-    about: dict[str, object] = {} if thing.__name__ in NOT_CONSTRUCTED else {"call": calls(thing)}
+    about: dict[str, object] = {"call": calls(thing)}
     inherited = {name for base in thing.__mro__ if base.__module__ == "builtins" for name in dir(base)}
     public = [name for name in dir(thing) if name[0] != "_" and name not in inherited]
     about |= {f".{name}": calls(inspect.getattr_static(thing, name)) for name in public}
@@ -444,7 +390,7 @@ def output_of(program: Callable[[Sequence[str]], int], *words: str) -> tuple[int
         return program(words), output.getvalue()
 
 
-TRANSIENT_LISTS = ("notes",)
+TRANSIENT_LISTS = ("findings", "notes")
 """Keys of lists that are empty or not depending on timing. `shape` records such a list as empty."""
 
 
@@ -471,7 +417,7 @@ BALANCER_COMMANDS = (
     "drain web-2",
     "undrain web-2",
     "freeze",
-    "release",
+    "unfreeze",
     "rollback",
 )
 """The `gossip-lb` commands that print JSON, in an order in which all of them succeed."""
@@ -505,30 +451,4 @@ def balancer() -> dict[str, object]:
     }
 
 
-# --- files ----------------------------------------------------------------------------------------------
-
 PARTS = (commands, settings, logs, ipc, scenarios, names, answers, balancer)
-MAX_LINE_LENGTH = 300
-
-
-def readable(data: object, pad: str = "") -> str:
-    """Return `data` as JSON, with one line for each entry that fits."""
-    line = json.dumps(data, ensure_ascii=False)
-    if (len(line) <= MAX_LINE_LENGTH and pad) or not isinstance(data, dict):
-        return line
-    inner = f"{pad}  "
-    lines = (f"{inner}{json.dumps(key)}: {readable(value, inner)}" for key, value in data.items())
-    return "{\n" + ",\n".join(lines) + f"\n{pad}}}"
-
-
-def main() -> None:
-    """Write a file for each part, in the directory of the version's commit."""
-    command = ["git", "-C", str(INSTALLED), "rev-parse", "--short=7", "HEAD"]
-    folder = RELEASED / subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
-    folder.mkdir(exist_ok=True)
-    for part in PARTS:
-        (folder / f"{part.__name__}.json").write_text(readable(part()) + "\n")
-
-
-if __name__ == "__main__":
-    main()

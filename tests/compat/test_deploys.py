@@ -1,19 +1,14 @@
-"""A deploy loses no request if its programs are of different releases."""
+"""A deploy loses no request in a cluster that is half of the last release."""
 
 import pytest
 
 from tests.compat.versions import program_of
 from tests.support.agents import OURS
 from tests.support.load import browsers
-from tests.support.releases import releases_since
-from tests.support.site import TIMEOUT
+from tests.support.releases import LAST_RELEASE
+from tests.support.site import BALANCER, TIMEOUT
 
-pytestmark = [
-    pytest.mark.haproxy,
-    pytest.mark.timeout(300),
-    pytest.mark.needs("history"),
-    pytest.mark.parametrize("commit", releases_since("432d58f")),
-]
+pytestmark = [pytest.mark.haproxy, pytest.mark.timeout(300), pytest.mark.needs("history")]
 
 
 def deploy_under_load(site, host, release, *options, client=OURS):
@@ -25,20 +20,27 @@ def deploy_under_load(site, host, release, *options, client=OURS):
     return host.deploy_log(release)
 
 
-def test_hosts_with_released_programs_deploy_behind_a_current_balancer(site, tmp_path, commit):
-    released = program_of(commit, tmp_path / "released")
-    site.add_balancer()
-    old = site.add_host("old", {"service": None, "tag": "svc.web=8000"}, program=released)
-    new = site.add_host("new")
-    deploy_under_load(site, old, "v2", client=released)
-    assert "v3 of web deployed and in rotation at lb-1" in deploy_under_load(site, old, "v3", "--release=v3")
-    deploy_under_load(site, new, "v4", client=released)
+@pytest.mark.parametrize("balancer", ["released", "current"])
+def test_hosts_of_both_versions_deploy_and_drain(site, tmp_path, balancer):
+    released = program_of(LAST_RELEASE, tmp_path / "released")
+    released_balancer = program_of(LAST_RELEASE, tmp_path / "released", "lb")
+    lb = site.add_balancer(program=released_balancer if balancer == "released" else BALANCER)
+    old, new = site.add_host("old", program=released), site.add_host("new")
 
+    for host, client, release in (
+        (old, released, "v2"),
+        (new, OURS, "v2"),
+        (old, OURS, "v3"),
+        (new, released, "v3"),
+    ):
+        log = deploy_under_load(site, host, release, f"--release={release}", "--check=/", client=client)
+        assert f"{release} of web deployed and in rotation at lb-1" in log
 
-def test_a_current_host_deploys_a_named_release_behind_a_released_balancer(site, tmp_path, commit):
-    flags = {"health-check": None, "stats-bind": None} if commit == "432d58f" else {}
-    site.add_balancer(flags=flags, program=program_of(commit, tmp_path / "released", "lb"))
-    host, _ = site.add_hosts(2)
-    log = deploy_under_load(site, host, "v2", "--release=v2")
-    knows_releases = commit in releases_since("e1f79a6")
-    assert ("warning: lb-1: an earlier version" in log) is not knows_releases
+    for host, other in ((old, new), (new, old)):
+        site.wait_until_idle()
+        with site.load(browsers(30)) as load:
+            host.run(*host.program, "drain").check_returncode()
+            assert lb.in_rotation() == {other.address}
+            host.run(*host.program, "undrain").check_returncode()
+            assert lb.in_rotation() == {host.address, other.address}
+        assert not load.failures

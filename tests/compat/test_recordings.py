@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from gossip.cli.main import run
 from gossip.recording.framing import RecordingError
 from gossip.recording.recording import decode_recording
-from tests.support.releases import releases_since
+from tests.support.releases import LAST_RELEASE
 
 FILES = sorted((Path(__file__).parent / "files").glob("recording-*.recording"))
 
@@ -63,9 +63,10 @@ def test_recording_explains_why_the_member_failed(file, capsys):
             ]
 
 
-@pytest.mark.parametrize("version", releases_since("2a400aa"))
-def test_recording_of_a_release_replays_exactly(version, capsys):
-    assert run(["sim", "replay-recording", str(FILES[0].with_name(f"recording-{version}.recording"))]) == 0
+def test_recording_of_the_last_release_replays_exactly(capsys):
+    assert (
+        run(["sim", "replay-recording", str(FILES[0].with_name(f"recording-{LAST_RELEASE}.recording"))]) == 0
+    )
     assert "the final state and every effect match" in capsys.readouterr().out
 
 

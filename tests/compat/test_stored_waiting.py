@@ -1,4 +1,4 @@
-"""Requests still wait for a server with a release's template, and with a user-managed file that it marked."""
+"""Requests still wait for a server with the last release's template, and with a file that it marked."""
 
 import csv
 import shutil
@@ -11,19 +11,11 @@ import pytest
 
 from lb.haproxy.config.managed_block import remove_managed_blocks
 from tests.support.load import HTTP_PORT
-from tests.support.releases import LAST_RELEASE, releases_since
+from tests.support.releases import LAST_RELEASE
 from tests.support.site import APPLICATION_PORT, STATIC, TIMEOUT, Balancer, Site
 from tests.support.waiting import eventually
 
-EARLIER_RELEASES = [
-    pytest.param(commit, marks=pytest.mark.system) for commit in releases_since("a4489ae")[:-1]
-]
-
-pytestmark = [
-    pytest.mark.haproxy,
-    pytest.mark.timeout(180),
-    pytest.mark.parametrize("version", [*EARLIER_RELEASES, LAST_RELEASE]),
-]
+pytestmark = [pytest.mark.haproxy, pytest.mark.timeout(180)]
 
 FILES = Path(__file__).with_name("files")
 WAITING = '[lb]\nwait_for_server = "5m"\n'
@@ -50,13 +42,15 @@ def response_after_waiting(site: Site, balancer: Balancer) -> HTTPResponse:
     return response
 
 
-def test_request_waits_with_the_template_of_a_release(site, version):
-    balancer = site.add_balancer(WAITING, {"template": FILES / f"template-{version}.j2", "backend": "web"})
+def test_request_waits_with_the_template_of_the_last_release(site):
+    balancer = site.add_balancer(
+        WAITING, {"template": FILES / f"template-{LAST_RELEASE}.j2", "backend": "web"}
+    )
     assert response_after_waiting(site, balancer).status == 200
 
 
-def test_request_waits_with_the_user_managed_file_of_a_release(site, version):
-    stored = FILES / f"marked-{version}"
+def test_request_waits_with_the_user_managed_file_of_the_last_release(site):
+    stored = FILES / f"marked-{LAST_RELEASE}"
     config = (stored / "haproxy.cfg").read_text()
     local = {
         "/srv/lb": "{folder}",

@@ -1,4 +1,4 @@
-"""Released versions and the current version share a cluster, and reuse each other's files and HAProxy."""
+"""The last release and the current version share a cluster, and reuse each other's files and HAProxy."""
 
 import json
 import signal
@@ -9,7 +9,7 @@ import pytest
 from tests.compat.versions import GOSSIP, agree, change_tags_and_query, program_of, replace
 from tests.support.agents import OURS, Agent, agents
 from tests.support.load import Http, Traffic
-from tests.support.releases import RELEASES
+from tests.support.releases import LAST_RELEASE
 from tests.support.site import BALANCER, STATIC, TIMEOUT, Balancer, Site
 from tests.support.waiting import eventually
 
@@ -38,25 +38,12 @@ def change_key(agent: Agent) -> None:
         assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.timeout(600)  # each release adds a step
 def test_a_cluster_agrees_at_every_step_of_an_upgrade_and_of_a_rollback(tmp_path: Path) -> None:
-    first, second, third, fourth, *later = (program_of(version, tmp_path / version) for version in RELEASES)
+    released = program_of(LAST_RELEASE, tmp_path / "released")
     with agents(tmp_path) as cluster:
-        running = [
-            cluster.start(program, name, *options(tmp_path, name))
-            for name, program in (("web-1", first), ("web-2", second))
-        ]
+        running = [cluster.start(released, name, *options(tmp_path, name)) for name in ("web-1", "web-2")]
         assert running[1].run("join", f"{running[0].host}:7946").returncode == 0
-        steps = [
-            (OURS, 0),
-            (third, 1),
-            (first, 0),
-            (OURS, 1),
-            (fourth, 0),
-            (OURS, 0),
-            *((program, 1) for program in later),
-            (second, 1),
-        ]
+        steps = [(OURS, 0), (OURS, 1), (released, 0), (released, 1)]
         for step, (program, number) in enumerate(steps):
             old, seed = running[number], running[number - 1]
             change_tags_and_query(old, running, step)
@@ -81,7 +68,7 @@ frontend site
     default_backend web
 backend web
 """
-OLD_FLAGS = {"health-check": None, "min-reload-interval": "0.5s", "stats-bind": ""}
+FLAGS = {"min-reload-interval": "0.5s"}
 BY_ROLE = {"service": None, "tag": ["role=backend", "port=8000"]}
 
 
@@ -106,16 +93,11 @@ def settle(balancer: Balancer, **states: str) -> None:
 
 
 @pytest.mark.haproxy
-@pytest.mark.parametrize(
-    "version", [RELEASES[-1], *(pytest.param(v, marks=pytest.mark.soak) for v in RELEASES[1:-1])]
-)
 @pytest.mark.parametrize("config", [None, USER_CONFIG], ids=["generated file", "user-managed file"])
-def test_a_balancer_is_upgraded_and_rolled_back_under_load(
-    site: Site, version: str, config: str | None
-) -> None:
+def test_a_balancer_is_upgraded_and_rolled_back_under_load(site: Site, config: str | None) -> None:
     """No request fails, and a server stays in maintenance even if it is absent during the switch."""
-    released = program_of(version, site.folder / "released", "lb")
-    flags = {"backend": "web"} if config else OLD_FLAGS
+    released = program_of(LAST_RELEASE, site.folder / "released", "lb")
+    flags = {"backend": "web"} if config else FLAGS
     balancer = site.add_balancer(flags=flags, config=config, program=released)
     *_, third = site.add_hosts(3, BY_ROLE, application=STATIC)
     settle(balancer, web_1="UP", web_2="UP", web_3="UP")
@@ -132,10 +114,9 @@ def test_a_balancer_is_upgraded_and_rolled_back_under_load(
 
 
 @pytest.mark.haproxy
-@pytest.mark.parametrize("version", RELEASES[1:])
-def test_balancers_of_two_versions_drain_a_server_together(site: Site, version: str) -> None:
-    released = program_of(version, site.folder / "released", "lb")
-    old, new = site.add_balancer(flags=OLD_FLAGS, program=released), site.add_balancer(flags=OLD_FLAGS)
+def test_balancers_of_two_versions_drain_a_server_together(site: Site) -> None:
+    released = program_of(LAST_RELEASE, site.folder / "released", "lb")
+    old, new = site.add_balancer(flags=FLAGS, program=released), site.add_balancer(flags=FLAGS)
     site.add_hosts(2, BY_ROLE, application=STATIC)
     site.wait_until_idle()
 

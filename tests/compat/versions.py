@@ -3,7 +3,6 @@
 The other version is a commit of this repository. Its files are extracted from the git history.
 """
 
-import os
 import signal
 import subprocess
 import sys
@@ -17,7 +16,6 @@ from tests.support.agents import Agent, Agents
 from tests.support.releases import extract
 from tests.support.waiting import eventually
 
-NOT_YET = (3, 14)
 GOSSIP = 20.0
 """Seconds to wait for information to spread by gossip."""
 
@@ -27,10 +25,6 @@ def program_of(commit: str, folder: Path, package: str = "gossip") -> tuple[str,
 
     `package` selects the program: ``gossip`` or ``lb``.
     """
-    if sys.version_info >= NOT_YET:
-        pytest.skip(f"VERSION {commit} DOES NOT START ON PYTHON 3.14")
-    if package == "lb" and not hasattr(os, "pidfd_open"):
-        pytest.skip(f"VERSION {commit} NEEDS os.pidfd_open, WHICH THIS PYTHON WAS BUILT WITHOUT")
     try:
         extract(commit, folder, "gossip", package)
     except ConfigError as error:

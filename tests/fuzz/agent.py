@@ -7,7 +7,7 @@ from pathlib import Path
 from random import Random
 from tempfile import mkdtemp
 
-from gossip.agent.config import load_config
+from gossip.agent.config.sources import load_config
 from gossip.agent.state.key_file import read_key_file
 from gossip.agent.state.snapshot_format import NotASnapshotError, read_snapshot
 from gossip.agent.state.tags_file import read_tags_file

@@ -30,6 +30,9 @@ class Host(VirtualHost):
     def handle_signals(self):
         """Leave the signals to pytest."""
 
+    def require_permission(self):
+        """Allow every change."""
+
     def run(self, procedure):
         return run_blocking(procedure)
 

@@ -19,9 +19,10 @@ from gossip.swim.evidence import Evidence
 from gossip.version import build
 from gossip.wire.serf_messages import LeaveIntent, UserEvent
 from lb.certificates.published import Certificate, CertificateSet, FailedOrder
+from lb.policy.assessment import AssessedPoll
 from lb.policy.decision import Note, PolicyPhase, PolicyState, Reason, Topic
 from lb.policy.error_rate import ErrorRates
-from lb.policy.traffic.findings import Kept
+from lb.policy.traffic.report import Kept
 from lb.policy.view import Responses, ServerName, ServerView, Traffic, WorkerView
 from lb.queries.backend_hosts import StoppedRelease
 from lb.status.backends import BackendHealth
@@ -115,7 +116,7 @@ def test_server_metrics_have_their_own_values():
     for now, responses, errors in ((0, 0, 0), (1, 100, 90), (1000, 200, 115)):
         views = views | {A: replace(up, responses=responses, errors=errors)}
         rates.observe(WorkerView(servers=views, taken_at=now))
-    assert values(server_metrics(views, {"web"}, rates, 1000)) == {
+    assert values(server_metrics(AssessedPoll(rates, WorkerView(servers=views), 1000), ["web"])) == {
         "servers": {"UP": 1, "DOWN": 2, "DRAIN": 3, "MAINT": 4, "no check": 5, "other": 0},
         "server_error_ratio": {("web", "a"): 0.25},
     }

@@ -26,12 +26,12 @@ BLOCK_TESTS = {
     "$ . .venv/bin/activate": AGENTS_TEST,
     "COPY --from=gossip-agent": SITE_TEST,
     "services:": SITE_TEST,
-    "[lb]": SITE_TEST,
+    "[lb.routes]": SITE_TEST,
     "~/gossip/images/build": START_TEST,
     "$ docker compose exec haproxy gossip members": SITE_TEST,
     "docker compose images -q web": SITE_TEST,
     "gossip deploy": HOST_TEST,
-    " [lb]": SITE_TEST,
+    "+[lb]": SITE_TEST,
     "docker compose exec haproxy gossip-lb reload": SITE_TEST,
 }
 """The start of each README block after the first, in order, and the test that pastes or saves it whole."""

@@ -14,10 +14,10 @@ from typing import NoReturn
 import pytest
 
 from tests.support.paths import ROOT
+from tests.support.releases import LAST_RELEASE
 
 NOBODY = 65534
 CAP_NET_ADMIN = 12  # <linux/capability.h>
-FIRST_RELEASE = "931629c"
 
 
 def _succeeds(*command: str, user: int | None = None) -> bool:
@@ -70,7 +70,7 @@ ABILITIES: dict[str, tuple[Callable[[], bool], str]] = {
         "root, and a checkout that other users can read",
     ),
     "history": (
-        lambda: _succeeds("git", f"--git-dir={ROOT}/.git", "cat-file", "-e", FIRST_RELEASE),
+        lambda: _succeeds("git", f"--git-dir={ROOT}/.git", "cat-file", "-e", LAST_RELEASE),
         "git and a clone with the whole history",
     ),
     "docker": (_has_docker, "a Docker daemon and Compose"),

@@ -29,7 +29,6 @@ from tests.support.site import BALANCER
 from tests.support.waiting import eventually_async
 
 EAGER = {
-    "GOSSIP_LB_ARRIVE_CALM": "0.05s",
     "GOSSIP_LB_ARRIVE_QUIET": "0.05s",
     "GOSSIP_LB_MIN_RELOAD_INTERVAL": "0s",
     "GOSSIP_LB_RECONCILE_INTERVAL": "1s",

@@ -20,7 +20,7 @@ from lb.haproxy.process.master_process import haproxy_command
 from lb.haproxy.process.supervisor import Supervisor
 from lb.haproxy.render.render_config import Frontend, RenderConfig
 from lb.haproxy.render.renderer import Renderer
-from lb.policy.plan import MemberFact, PlanConfig, plan_members
+from lb.policy.plan import MemberFact, Plan, PlanConfig, plan_members
 from tests.support.isolation import free_block, free_port_on
 from tests.support.waiting import TIMEOUT, eventually_async
 
@@ -50,20 +50,24 @@ class HAProxySite:
             state_file=str(self.sockets.state_file),
         )
         self.renderer = Renderer(self.render_config)
-        self._plan = PlanConfig(allow_loopback=True)
+        self.plan_config = PlanConfig(allow_loopback=True)
         self.haproxy = HAProxy(self.sockets, runtime_timeout=COMMAND_TIMEOUT, reload_timeout=TIMEOUT)
 
     def content(self, servers: dict[str, int]) -> bytes:
         """Return a haproxy.cfg for servers that listen on the given ports of `HOST`."""
+        return self.renderer.render(self.plan(servers))
+
+    def plan(self, servers: dict[str, int]) -> Plan:
+        """Return the plan for servers that listen on the given ports of `HOST`."""
         facts = [
             MemberFact(name, MemberStatus.ALIVE, HOST, {"role": "backend", "port": str(port)})
             for name, port in servers.items()
         ]
-        return self.render(facts)
+        return plan_members(facts, self.plan_config).plan
 
     def render(self, facts: Sequence[MemberFact]) -> bytes:
         """Return a haproxy.cfg for these members."""
-        return self.renderer.render(plan_members(facts, self._plan).plan)
+        return self.renderer.render(plan_members(facts, self.plan_config).plan)
 
     def supervisor(self, command: Sequence[str] | None = None, stop_timeout: float = 1.0) -> Supervisor:
         command = command or haproxy_command("haproxy", self.config, self.sockets.master)

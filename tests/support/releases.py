@@ -1,6 +1,6 @@
-"""The released versions, and their files from the Git history.
+"""The last release, which is the baseline of `tests.compat`, and its files from the Git history.
 
-Run as a module, it prints the last release's commit for the Makefile.
+Run as a module, it prints the release's commit for the Makefile.
 """
 
 import subprocess
@@ -9,32 +9,10 @@ from pathlib import Path
 from gossip.errors import ConfigError
 from tests.support.paths import ROOT
 
-RELEASES = (
-    "931629c",
-    "81c6da5",
-    "432d58f",
-    "2a400aa",
-    "e1f79a6",
-    "db27e75",
-    "6cbb2d8",
-    "a4489ae",
-    "5813b07",
-    "e339ba1",
-    "cc2239a",
-    "f37d215",
-    "f3d4ed0",
-    "76e3c7a",
-)
-"""The commits of all releases, the oldest first."""
-LAST_RELEASE = RELEASES[-1]
-LAST_VERSION = "0.11.0"
+LAST_RELEASE = "4e766238"
+LAST_VERSION = "0.12.0"
 LAST_README_SITE = ROOT / f"tests/compat/files/readme-{LAST_RELEASE}"
 """The files that the last release's README tells its readers to save."""
-
-
-def releases_since(commit: str) -> tuple[str, ...]:
-    """Return the release `commit` and all later ones."""
-    return RELEASES[RELEASES.index(commit) :]
 
 
 def extract(commit: str, folder: Path, *paths: str) -> None:

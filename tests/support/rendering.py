@@ -1,7 +1,7 @@
 """Generates inputs for both renderers, and describes everything that follows from an input.
 
 An input is plain JSON, so that the code of another commit can render it too. For the same reason, this module
-imports each name from a module that has it in release 0.11.0 too, even if another module defines it.
+imports each name from a module that has it in the last release too, even if another module defines it.
 """
 
 import re
@@ -12,7 +12,7 @@ import msgspec
 
 from gossip.errors import ConfigError
 from lb.daemon.traffic import read_rules
-from lb.haproxy.api.old_workers import legacy_commands, map_entries, routing_facts
+from lb.haproxy.api.old_workers import map_entries, routing_facts
 from lb.haproxy.balancer import read_traits
 from lb.haproxy.config.includes import FileSet, IncludedFile
 from lb.haproxy.config.parsed_config import parse_config
@@ -23,9 +23,11 @@ from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.renderer import Renderer, default_template
 from lb.haproxy.takeover.import_settings import import_settings
 from lb.policy.plan import PlanConfig, Registration, make_plan
+from lb.policy.traffic.inputs import Eject
 from lb.policy.view import Check, CheckState, ServerName, ServerView, Traffic
+from tests.support.releases import LAST_RELEASE
 
-TEMPLATES = Path(__file__).parents[1] / "compat/files"
+RELEASED_TEMPLATE = Path(__file__).parents[1] / f"compat/files/template-{LAST_RELEASE}.j2"
 BACKENDS = ("web", "api")
 
 RETRY_LINES = (
@@ -92,6 +94,7 @@ SHARED_SETTINGS = {
 }
 GENERAL_SETTINGS = {
     "retry_non_idempotent": (True,),
+    "trusted_proxies": (["192.0.2.0/24"],),
     "written_keys": (["timeout_connect"], ["health_check_interval"]),
 }
 BACKEND_SETTINGS = {
@@ -147,10 +150,9 @@ def _file_input(random):
     settings["global_lines"] = _some(random, GLOBAL_LINES, 0.05)
     for table in settings["backend"].values():
         table["lines"] = _lines(random, 0.7)
-    released = sorted(path.name for path in TEMPLATES.glob("template-*.j2"))
     return {
         "settings": settings,
-        "template": random.choice(released) if random.random() < 0.25 else None,
+        "is_released_template": random.random() < 0.25,
         "edits": _some(random, TEMPLATE_EDITS, 0.1) if random.random() < 0.25 else [],
     }
 
@@ -226,7 +228,7 @@ def renderer_of(given, backends=BACKENDS):
             is_known=given.get("are_files_known", True),
         )
         return ManagedBlockRenderer(given["file"].encode(), backends, config, files=files)
-    text = (TEMPLATES / given["template"]).read_text() if given.get("template") else default_template()
+    text = RELEASED_TEMPLATE.read_text() if given.get("is_released_template") else default_template()
     for old, new in given.get("edits", ()):
         text = text.replace(old, new)
     return Renderer(config, text)
@@ -246,7 +248,7 @@ def describe(given):
     else:
         facts += renderer.unused_keys(BACKENDS)
     running = parse_config(content)
-    for name, rules in read_rules(running, dict.fromkeys((*BACKENDS, "missing"), True)).items():
+    for name, rules in read_rules(running, dict.fromkeys((*BACKENDS, "missing"), Eject.FAILING)).items():
         facts.append(read_traits(running, name))
         facts.append((rules.affinity, rules.has_own_fallback, rules.may_close_streams))
     facts += (loads_script(content), with_installed_script(content) == content)
@@ -263,4 +265,4 @@ def _servers(worker):
 
 def _old_worker_facts(old, current):
     entries = sorted(map_entries(old, current))  # the order of some entries depends on Python's hash seed
-    return [*entries, *legacy_commands(old, current), *map(routing_facts, current.values())]
+    return [*entries, *map(routing_facts, current.values())]

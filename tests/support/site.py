@@ -333,6 +333,10 @@ class Balancer(Member):
             row["addr"].rpartition(":")[0] for row in self._server_rows() if row["status"].startswith("UP")
         }
 
+    def sticky_cookie_of(self, address: str) -> str:
+        """Return the value that `sticky_cookie` has for the clients of the host at `address`, or ""."""
+        return next(row["cookie"] for row in self._server_rows() if row["addr"].startswith(f"{address}:"))
+
     def command(self, *words: str) -> subprocess.CompletedProcess[str]:
         """Run a command of `gossip-lb`, such as ``status``."""
         return self.run(*BALANCER, *words)
@@ -356,7 +360,7 @@ class Balancer(Member):
 
     def _server_rows(self) -> list[dict[str, str]]:
         rows = csv.DictReader(self.ask_haproxy("show stat -1 4 -1").splitlines())
-        return [row for row in rows if row.get("status")]
+        return [row for row in rows if row.get("status") and row["svname"] != "lb:wait"]
 
     def _is_ready(self) -> bool:
         with suppress(OSError):

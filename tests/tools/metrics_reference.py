@@ -8,7 +8,9 @@ import trio
 from gossip.agent.http.metrics import Metrics
 from gossip.serving.exposition import Family
 from lb.certificates.published import CertificateSet
+from lb.policy.assessment import AssessedPoll
 from lb.policy.error_rate import ErrorRates
+from lb.policy.view import WorkerView
 from lb.status.certificates import certificate_metrics, certificate_report
 from lb.status.metrics import (
     backend_metrics,
@@ -63,7 +65,7 @@ def _of_empty_balancer() -> list[Family]:
     return [
         *backend_metrics(()),
         *release_metrics((), (), ()),
-        *server_metrics({}, frozenset(), ErrorRates(), 0),
+        *server_metrics(AssessedPoll(ErrorRates(), WorkerView(), 0), []),
         *policy_metrics(reconciler().snapshot, ChangeHistory()),
         connection_metric(0),
         *sync_metrics(has_fault=False, drifted=0, swaps=0),

@@ -28,7 +28,7 @@ AREAS = {
     ],
     "tests/unit/run": ["gossip/run/*supervisor.py", "gossip/run/recipients.py"],
     "tests/unit/lb/policy": ["lb/policy/*"],
-    "tests/unit/lb/render tests/unit/lb/haproxy/failover/test_backend_rules.py": [
+    "tests/unit/lb/render tests/unit/lb/haproxy/backend tests/unit/lb/haproxy/failover": [
         "lb/haproxy/render/*",
         "lb/haproxy/backend/*",
     ],

@@ -17,7 +17,7 @@ from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.https import HttpsSettings
 from lb.haproxy.render.render_config import Frontend, RenderConfig
 from lb.settings.config import LbConfig
-from lb.settings.loader import ENVIRONMENT_PREFIX as LB_PREFIX
+from lb.settings.locations import ENVIRONMENT_PREFIX as LB_PREFIX
 from lb.settings.table_variables import table_keys
 from tests.tools.reference_text import markdown, range_sentence, table
 
@@ -50,6 +50,9 @@ Names and values follow these rules:
 - An empty value counts as not set, unless the table says otherwise.
 - In a variable, list entries and `KEY=VALUE` pairs are separated by commas, unless the table says
   otherwise.
+- A misspelt variable is an error. Any other unknown `GOSSIP_` variable gets a warning, except those that
+  Kubernetes and Docker set for a service.
+- Files must be UTF-8 text.
 - Flags can also be written with one dash, as `-flag value` or `-flag=value`.
 
 ## Agent settings
@@ -106,7 +109,7 @@ and `.`. With your own haproxy.cfg, only `wait_for_server`, `max_unavailable` an
 
 ## Settings without an effect
 
-These keys are accepted so that existing files keep working: {without_effect}.
+These keys are accepted so that Serf's files work: {without_effect}.
 
 The agent rejects [Serf's settings for syslog and statsd](../serf-compatibility.md#absent), unless their
 value in a JSON file is empty or `false`.

@@ -8,14 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.errors import ConfigError
-from gossip.system.safe_read import (
-    MAX_FILE_BYTES,
-    MAX_KEY_PARTS,
-    decode_text,
-    parse_toml,
-    read_bounded,
-    read_text,
-)
+from gossip.system.safe_read import MAX_FILE_BYTES, MAX_KEY_PARTS, parse_toml, read_bounded, read_text
 from lb.state_files.directory import Directory, SwapError
 from lb.system.file_watch import is_being_written
 
@@ -79,6 +72,7 @@ def test_open_error_gives_the_reason(path, reason):
         ("a =\u00a01", "invalid value (at line 1, column 4): found no-break space"),
         ("a = “x”", "invalid value (at line 1, column 5): found left double quotation mark"),
         ("a = 1\n; b = 2", "invalid statement (at line 2, column 1): found ';'"),
+        ("a = 1\n\ufeffb = 2", "invalid statement (at line 2, column 1): found zero width no-break space"),
         ("a = secret", "invalid value (at line 1, column 5)"),
         ("a = " + "[" * 100_000 + "]" * 100_000, "nested too deeply"),
         ("a = " + "{a=" * 5_000 + "1" + "}" * 5_000, "nested too deeply"),
@@ -94,17 +88,9 @@ def test_invalid_toml_is_reported_in_one_line(text, reason):
 TEXT = "# Größe\na = 'ü'\n[b]\nc = 1\n"
 SAVED = {
     "UTF-8 with a mark": TEXT.encode("utf-8-sig"),
-    "UTF-16 of Windows": b"\xff\xfe" + TEXT.encode("utf-16-le"),
-    "UTF-16, the other order": b"\xfe\xff" + TEXT.encode("utf-16-be"),
-    "UTF-16 without a mark": TEXT.encode("utf-16-le"),
-    "UTF-16, the other order, without a mark": TEXT.encode("utf-16-be"),
-    "UTF-32": TEXT.encode("utf-32"),
     "line ends of Windows": TEXT.replace("\n", "\r\n").encode(),
     "line ends of an old Mac": TEXT.replace("\n", "\r").encode(),
-    "all at once": TEXT.replace("\n", "\r\n").encode("utf-16"),
-    "two joined files, each with a mark": b"".join(
-        part.encode("utf-8-sig") for part in TEXT.splitlines(keepends=True)
-    ),
+    "all at once": TEXT.replace("\n", "\r\n").encode("utf-8-sig"),
 }
 
 
@@ -115,27 +101,29 @@ def test_a_text_is_the_same_however_an_editor_saves_it(tmp_path, saved):
     assert read_text(path, "file") == TEXT
 
 
-@given(
-    st.text(st.characters(exclude_characters="\0\r\ufeff", codec="utf-8")),
-    st.sampled_from(["utf-8", "utf-8-sig", "utf-16", "utf-32"]),
-    st.sampled_from(["\n", "\r\n", "\r"]),
+@pytest.mark.parametrize(
+    ("content", "problem"),
+    [
+        ("a = 1\nb = 'é'".encode("cp1252"), "byte 0xe9 in line 2"),
+        (b"\xef\xbb\xbfa\n\xe9 ", "byte 0xe9 in line 2"),
+        (b"\xff\xfe" + TEXT.encode("utf-16-le"), "byte 0xff in line 1"),
+        ("a = 1".encode("utf-16-le"), "it has null bytes"),
+    ],
 )
-def test_text_round_trips_in_any_encoding_with_a_bom(text, encoding, line_end):
-    assert decode_text(text.replace("\n", line_end).encode(encoding)) == text
-
-
-def test_legacy_code_page_is_reported_with_the_line_and_a_remedy(tmp_path):
+def test_other_encoding_is_reported_with_a_remedy(tmp_path, content, problem):
     path = tmp_path / "x.toml"
-    path.write_bytes("a = 1\nb = 'é'".encode("cp1252"))
-    reason = "it is not UTF-8 text: byte 0xe9 in line 2 (save it as UTF-8)"
+    path.write_bytes(content)
+    reason = f"it is not UTF-8 text: {problem} (save it as UTF-8)"
     assert error_of(read_text, path, "file") == f"cannot read file {path}: {reason}"
 
 
 @given(st.binary())
-def test_any_bytes_decode_or_raise_value_error(data):
+def test_any_bytes_are_read_or_rejected_with_a_remedy(tmp_path_factory, content):
+    path = tmp_path_factory.getbasetemp() / "any-bytes"
+    path.write_bytes(content)
     try:
-        decode_text(data)
-    except ValueError as error:
+        read_text(path, "file")
+    except ConfigError as error:
         assert "save it as UTF-8" in str(error)  # noqa: PT017 - either outcome is right
 
 

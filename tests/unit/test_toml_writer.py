@@ -1,13 +1,11 @@
-"""Written TOML parses back to the same values."""
+"""A value that is written as TOML fits on one line, and parses back to the same value."""
 
-import math
 import tomllib
 
-import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
-from gossip.text.toml_writer import toml_text
+from gossip.text.toml_writer import inline_text
 
 TEXT = st.text(st.characters(exclude_categories=["Cs"]), max_size=8)
 SCALARS = st.one_of(
@@ -19,22 +17,16 @@ INLINE = st.recursive(
     lambda inner: st.lists(inner, max_size=3) | st.dictionaries(KEYS, inner, max_size=3),
     max_leaves=6,
 )
-TABLES = st.dictionaries(
-    KEYS, INLINE | st.lists(st.dictionaries(KEYS, INLINE, max_size=3), max_size=3), max_size=4
-)
 
 
-@given(TABLES)
-def test_written_toml_round_trips(table):
-    assert tomllib.loads(toml_text(table)) == table
+@given(INLINE)
+@example([{"text": "x" * 200, "list": [1, 2]}, {}])
+@example(["[\n", ",\n]", "]]\n"])
+def test_value_round_trips_in_one_line(value):
+    text = inline_text(value)
+    assert "\n" not in text
+    assert tomllib.loads(f"a = {text}  # origin") == {"a": value}
 
 
-def test_scalars_come_before_tables():
-    text = toml_text({"inner": {"b": 1}, "many": [{"x": 1}, {"x": 2}], "a": "one"})
-    assert text == 'a = "one"\n\n[inner]\nb = 1\n\n[[many]]\nx = 1\n\n[[many]]\nx = 2\n'
-
-
-@pytest.mark.parametrize("value", [math.inf, math.nan, None, b"bytes"])
-def test_value_that_toml_cannot_express_is_rejected(value):
-    with pytest.raises(ValueError, match="as TOML"):
-        toml_text({"a": value})
+def test_arrays_and_tables_are_written_as_a_user_writes_them():
+    assert inline_text([{"binds": ["a", "b"], "tls": True}, []]) == '[{ binds = ["a", "b"], tls = true }, []]'

@@ -96,13 +96,15 @@ def config_warnings(
 
 def _secret_warnings(overrides: Mapping[str, object], config: AgentConfig) -> list[str]:
     """Return warnings about secrets that other local users can read, in flags or in a key file."""
+    if config.allows_public_peers:  # the key `none` is no secret
+        overrides = {**overrides, "encrypt_key": None}
     warnings = [
         f"{settings_of(AgentConfig)[key].setting.flag} is on the command line, where other users of this "
         f"machine can read it (use {remedy})"
         for key, remedy in _SECRET_REMEDIES.items()
         if overrides.get(key)
     ]
-    for path in filter(None, (config.encrypt_file, config.keyring_file)):
+    if path := config.encrypt_file if config.secret_key else config.keyring_file:
         with suppress(OSError):  # it was readable a moment ago
             status = Path(path).stat()
             if status.st_mode & stat.S_IROTH:

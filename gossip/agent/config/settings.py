@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from gossip.agent.config.service_spec import parse_services
 from gossip.agent.config.validators import (
+    NO_KEY,
     address_text,
     auth_text,
     cluster_text,
@@ -186,7 +187,8 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     encrypt_key: Annotated[
         str,
         Setting(
-            "Encrypt gossip with this key: 16, 24 or 32 bytes in base64. 'gossip keygen' creates one.",
+            "Encrypt gossip with this key from 'gossip keygen'. "
+            "The key 'none' accepts public peers without encryption.",
             "--encrypt",
             "KEY",
             Serf.FLAG,
@@ -197,8 +199,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     encrypt_file: Annotated[
         FilePath,
         Setting(
-            "Read the encryption key, or 'none' for no encryption, from FILE. "
-            "'gossip keys --use' updates FILE if it is writable.",
+            "Read the encryption key, or 'none', from FILE. 'gossip keys' saves key changes to it.",
             flag="--encrypt-file",
             metavar="FILE",
         ),
@@ -608,7 +609,12 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     @property
     def secret_key(self) -> bytes | None:
         """The gossip encryption key (16, 24 or 32 bytes), or None if encryption is off."""
-        return decode_key(self.encrypt_key) if self.encrypt_key else None
+        return decode_key(self.encrypt_key) if self.encrypt_key not in ("", NO_KEY) else None
+
+    @property
+    def allows_public_peers(self) -> bool:
+        """Whether the key is ``none``: gossip is not encrypted, and peers may have public addresses."""
+        return self.encrypt_key == NO_KEY
 
     @property
     def label_bytes(self) -> bytes:

@@ -19,13 +19,14 @@ from gossip.agent.config.cross_checks import ENVIRONMENT_PREFIX, OTHER_PREFIXES,
 from gossip.agent.config.image_defaults import IS_IN_IMAGE, SECRET_KEY_FILE, image_defaults, image_environment
 from gossip.agent.config.service_spec import split_weights
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.config.systemd_unit import KEY_FILE, check_skipped_key_file, key_credential
+from gossip.agent.config.systemd_unit import KEY_FILE, has_key_file, key_credential
+from gossip.agent.config.validators import NO_KEY
+from gossip.agent.state.key_file import read_single_key
 from gossip.agent.state.tags_file import read_tags_file
 from gossip.drain.protocol import OUT_OTHER, in_name
 from gossip.drain.weights import CONFIGURED_PREFIX
 from gossip.errors import ConfigError, os_reason
 from gossip.serf.tags import SERVICE, split_service_address
-from gossip.settings.lenient import bare
 from gossip.settings.locations import CONFIG_FILE, default_file, named_file
 from gossip.settings.merge import Merged, merge
 from gossip.settings.source import Source, environment_source, flag_source, keyword_sources, toml_source
@@ -34,12 +35,6 @@ from gossip.text.host_port import parse_port
 from gossip.wire.keyring import decode_key
 
 DEFAULT_FILE_NAME = "agent.toml"
-MAX_KEY_FILE_BYTES = 1024
-NO_KEY = "none"
-"""The content of a key file that turns encryption off.
-
-An empty file is an error, because it may mean that a key was lost.
-"""
 
 JSON, TOML = ".json", ".toml"
 MAX_FILES = 1000
@@ -87,8 +82,8 @@ def explained_config(
     sources = agent_sources(overrides, config_files, environ, embedded)
     config, origins = merge(AgentConfig, sources)
     if IS_IN_IMAGE:
-        has_key_file = os.path.lexists(SECRET_KEY_FILE)  # a dangling link must fail like an unreadable file
-        defaults = image_defaults(_with_all_tags(config), sources, environ, has_key_file=has_key_file)
+        has_secret = os.path.lexists(SECRET_KEY_FILE)  # a dangling link must fail like an unreadable file
+        defaults = image_defaults(_with_all_tags(config), sources, environ, has_key_file=has_secret)
         config, origins = merge(AgentConfig, [defaults, *sources])
     return Merged(_resolve(config, environ), origins)
 
@@ -202,20 +197,22 @@ def _uses_unit_key(config: AgentConfig, environ: Mapping[str, str]) -> bool:
 
 def _with_unit_key(config: AgentConfig, environ: Mapping[str, str]) -> AgentConfig:
     keyed = _with_key_from_file(msgspec.structs.replace(config, encrypt_file=str(key_credential(environ))))
-    if not keyed.encrypt_key:
-        check_skipped_key_file(environ, is_required=bool(config.encrypt_file))
+    # For a missing key file, the unit passes `none`. That is not the operator's choice of public peers.
+    if keyed.secret_key is None and not has_key_file(environ, is_required=bool(config.encrypt_file)):
+        return config
     return keyed
 
 
 def _with_key_from_file(config: AgentConfig) -> AgentConfig:
     path = Path(config.encrypt_file)
-    text = "".join(bare(read_text(path, "encrypt_file", MAX_KEY_FILE_BYTES)).split())
-    if text == NO_KEY:
+    text = read_single_key(path)
+    if text == NO_KEY and (config.encrypt_key or config.keyring_file):
         return msgspec.structs.replace(config, encrypt_file="")
     if config.encrypt_key:
         raise ConfigError("encrypt_key and encrypt_file are both given: choose one")
     try:
-        decode_key(text)
+        if text != NO_KEY:
+            decode_key(text)
     except ValueError:
         got = "" if text else ", got an empty file"
         raise ConfigError(f"encrypt_file {path}: expected base64 of 16, 24 or 32 bytes{got}") from None

@@ -9,6 +9,7 @@ from collections.abc import Mapping, MutableMapping
 from pathlib import Path
 
 from gossip.errors import ConfigError, os_reason
+from gossip.settings.duration import parse_duration
 
 UNIT_PREFIX = "GOSSIP_UNIT_"
 """Prefix of the variables that the units set. They are not settings."""
@@ -20,6 +21,8 @@ RELOAD_VARIABLES = f"{UNIT_PREFIX}VARIABLES"
 """Names the file into which ``systemctl reload`` writes the unit's current variables, as ``env -0`` does."""
 RPC_SOCKET = f"{UNIT_PREFIX}RPC_SOCKET"
 """Names a second RPC socket, which ``systemctl reload`` can use whatever `rpc_addr` and `rpc_auth` are."""
+LEAVE_TIMEOUT = f"{UNIT_PREFIX}LEAVE_TIMEOUT"
+"""The time that the unit's stop timeout allows for a leave."""
 MIN_SYSTEMD = 247
 """The first version of systemd that has credentials."""
 
@@ -38,8 +41,14 @@ def key_credential(environ: Mapping[str, str]) -> Path:
     return Path(directory, source.name)
 
 
-def check_skipped_key_file(environ: Mapping[str, str], *, is_required: bool) -> None:
-    """Check that running without a key is intended.
+def is_key_credential(environ: Mapping[str, str], path: str) -> bool:
+    """Return whether `path` is the copy of the unit's key file."""
+    has_copy = KEY_FILE in environ and bool(environ.get("CREDENTIALS_DIRECTORY"))
+    return has_copy and Path(path) == key_credential(environ)
+
+
+def has_key_file(environ: Mapping[str, str], *, is_required: bool) -> bool:
+    """Return whether the unit's key file exists, so that the credential is a copy of it.
 
     systemd skips a key file that is missing, but it also skips a dangling link or a directory.
 
@@ -47,11 +56,13 @@ def check_skipped_key_file(environ: Mapping[str, str], *, is_required: bool) -> 
         ConfigError: the unit's key file is not a regular file, although it is required or its name exists.
     """
     source = environ[KEY_FILE]
-    if (is_required or os.path.lexists(source)) and not os.path.isfile(source):  # noqa: PTH113 - never raises
+    is_file = os.path.isfile(source)  # noqa: PTH113 - never raises
+    if not is_file and (is_required or os.path.lexists(source)):
         raise ConfigError(
             f"cannot read the key file {source}: it is missing, a dangling link or not a regular file; "
             "put the cluster's key there"
         )
+    return is_file
 
 
 def key_file_version(environ: Mapping[str, str]) -> tuple[int, int] | None:
@@ -66,6 +77,18 @@ def key_file_version(environ: Mapping[str, str]) -> tuple[int, int] | None:
 def saved_keyring_path(environ: Mapping[str, str]) -> Path | None:
     """Return the file that keeps the keyring across restarts, if the unit names one."""
     return Path(name) if (name := environ.get(SAVED_KEYRING)) else None
+
+
+def allowed_leave_time(environ: Mapping[str, str]) -> float:
+    """Return the seconds that the unit allows for a leave, or 0 outside a unit.
+
+    Raises:
+        ConfigError: the unit's value is not a duration.
+    """
+    try:
+        return parse_duration(environ.get(LEAVE_TIMEOUT) or 0)
+    except ValueError as error:
+        raise ConfigError(f"{LEAVE_TIMEOUT}: {error}") from None
 
 
 def refresh_variables(environ: MutableMapping[str, str], prefix: str) -> None:

@@ -17,6 +17,11 @@ from gossip.serving.endpoint import (
 from gossip.wire.keyring import decode_key
 from gossip.wire.label import MAX_LABEL_BYTES
 
+NO_KEY = "none"
+"""The key that turns encryption off on purpose, so that peers with public addresses are accepted.
+
+An empty key file is an error, because it may mean that a key was lost.
+"""
 _CLUSTER = re.compile(r"[A-Za-z0-9_-]{1,50}")
 """A cluster name that, with its prefix, fits into one DNS label."""
 _LINK_LOCAL = re.compile(r"fe[89ab][0-9a-f]:", re.IGNORECASE)
@@ -33,7 +38,7 @@ def normal_level(level: str) -> str:
 def key_text(text: str) -> str:
     """Validate a gossip key and remove the line breaks that base64 tools insert. Go ignores them too."""
     text = "".join(text.split())
-    if text:
+    if text and text != NO_KEY:
         decode_key(text)
     return text
 

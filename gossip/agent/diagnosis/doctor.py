@@ -17,6 +17,7 @@ from gossip.agent.diagnosis.findings import Observations, PeerReport, diagnose, 
 from gossip.agent.diagnosis.hold_history import hold_rows
 from gossip.agent.diagnosis.network_check import NetworkCheck
 from gossip.agent.node.driver import Driver
+from gossip.agent.node.envelope import PUBLIC_PEER
 from gossip.agent.queries import QueryRouter
 from gossip.errors import LocalProtocolError
 from gossip.ipc.doctor_bodies import Diagnosis
@@ -30,6 +31,7 @@ from gossip.swim.config import push_pull_delay
 from gossip.swim.effects import PathsChecked
 from gossip.swim.path_check import MAX_PATH_CHECKS
 from gossip.system.wall_clock import duration
+from gossip.wire.address import Address
 
 MAX_PEERS = MAX_PATH_CHECKS
 """Maximum number of peers to check. In a larger cluster, the peers are a random sample."""
@@ -182,10 +184,14 @@ class Doctor:
             query_acked=member.name in acked,
             heard=None if heard is None else now - heard,
             elsewhere=elsewhere[0] if elsewhere else None,
-            refusal=self._driver.destinations.refusal(member.address),
+            refusal=self._refusal(member.address),
             reply_time=last.seconds if is_complete else None,
             accepts_connections=symptoms.accepted.get(member.name, -inf) >= began,
         )
+
+    def _refusal(self, to: Address) -> str:
+        """Return why this agent sends nothing to `to`, or "" if it does."""
+        return self._driver.destinations.refusal(to) if self._driver.envelope.admits(to.host) else PUBLIC_PEER
 
     def _observations(self, reports: Sequence[PeerReport], alive: int) -> Observations:
         driver, symptoms, now = self._driver, self._driver.symptoms, self._driver.now()
@@ -205,7 +211,8 @@ class Doctor:
             packet_bytes=config.packet_budget,
             complaints=symptoms.complaints,
             key_errors=symptoms.key_errors,
-            conflicts=symptoms.conflicts,
+            public_peers=symptoms.public_peers,
+            conflicts=self._network.name_conflicts(),
             delays=symptoms.delays,
             is_encrypted=driver.is_encrypted,
             network_faults=self._network.link_faults(),

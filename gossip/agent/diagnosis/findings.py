@@ -4,16 +4,27 @@ This module does no I/O. `gossip.agent.diagnosis.doctor` collects the observatio
 the direction in which packets are lost, the evidence, and what the operator should do.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from ipaddress import ip_address
 
 from msgspec import Struct
 
-from gossip.agent.diagnosis.network_faults import ERROR, UDP, WARNING, key_mismatch, name_conflict, nat_remedy
+from gossip.agent.diagnosis.network_faults import (
+    ERROR,
+    MAX_LISTED_ADDRESSES,
+    UDP,
+    WARNING,
+    explain_command,
+    key_mismatch,
+    name_conflict,
+    nat_remedy,
+)
+from gossip.agent.node.envelope import KEY_REMEDY
 from gossip.agent.node.symptoms import WINDOW, Conflict, Delay, PeerErrors
 from gossip.drain.holds import Phase
 from gossip.ipc.doctor_bodies import DoctorFinding
 from gossip.ipc.overview_bodies import HoldOverview
+from gossip.text.phrases import listed
 from gossip.wire.address import Address
 
 MISSED_PUSH_PULLS = 10
@@ -79,6 +90,8 @@ class Observations(Struct, frozen=True):
     network_faults: Sequence[DoctorFinding] = ()
     """The findings of `gossip.agent.diagnosis.network_faults`."""
     key_errors: dict[str, PeerErrors] = {}
+    public_peers: Collection[str] = ()
+    """The hosts that were ignored, because their addresses are public and this agent has no key."""
 
 
 def diagnose(seen: Observations) -> list[DoctorFinding]:
@@ -91,6 +104,7 @@ def diagnose(seen: Observations) -> list[DoctorFinding]:
         *(finding for peer in seen.peers if peer.name not in explained for finding in _paths(seen, peer)),
         *_inbound_streams(seen),
         *_keys(seen),
+        *_public_peers(seen),
         *_names(seen),
         *_delays(seen),
     ]
@@ -145,8 +159,8 @@ def _paths(seen: Observations, peer: PeerReport) -> Iterator[DoctorFinding]:
             f"{seen.name} <-> {peer.name}",
             f"{peer.address} answers neither UDP (0 of {peer.tries} pings) nor TCP (0 of {peer.tries}), "
             f"but it is in the member list; {_last_heard(peer)}",
-            f"if it is down, it will soon be marked as failed (gossip explain {peer.name}); otherwise check "
-            f"routes, firewalls and --advertise of {peer.name}",
+            f"if it is down, it will soon be marked as failed ({explain_command(peer.name)}); "
+            f"otherwise check routes, firewalls and --advertise of {peer.name}",
         )
 
 
@@ -277,6 +291,13 @@ def _keys(seen: Observations) -> Iterator[DoctorFinding]:
             hint = "" if seen.is_encrypted else ", and whether it encrypts while this agent does not"
             remedy = f"check what runs at {host}{hint}"
             yield DoctorFinding(WARNING, "protocol", who, f"{who} -> {seen.name}", evidence, remedy)
+
+
+def _public_peers(seen: Observations) -> Iterator[DoctorFinding]:
+    if seen.public_peers:
+        hosts = listed(sorted(seen.public_peers), MAX_LISTED_ADDRESSES)
+        evidence = f"{seen.name} has no key, so it has ignored these public addresses: {hosts}"
+        yield DoctorFinding(WARNING, "key", "", "", evidence, f"if these hosts are yours, {KEY_REMEDY}")
 
 
 def _names(seen: Observations) -> Iterator[DoctorFinding]:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 
 from gossip.agent.diagnosis.member_history import MemberHistoryEntry
-from gossip.agent.diagnosis.network_faults import WARNING
+from gossip.agent.diagnosis.network_faults import WARNING, explain_command
 from gossip.agent.node.symptoms import WINDOW
 from gossip.ipc.doctor_bodies import DoctorFinding
 from gossip.text.phrases import duration_text, listed
@@ -40,5 +40,5 @@ def flapping_members(observer: str, outages: Mapping[str, int], peers: int) -> l
     seen = f"in the last {duration_text(WINDOW)}, {observer} lost and regained contact with {who}"
     is_own_fault = len(names) > 1 and 2 * len(names) > peers
     host = observer if is_own_fault else names[0]
-    remedy = f"check the network link, the load and the restarts of {host}; see 'gossip explain {names[0]}'"
+    remedy = f"check the network link, the load and the restarts of {host}; see {explain_command(names[0])}"
     return [DoctorFinding(WARNING, "flapping", "" if is_own_fault else host, "", seen, remedy)]

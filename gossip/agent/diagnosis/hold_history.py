@@ -5,13 +5,13 @@
 
 from __future__ import annotations
 
-import shlex
 from collections import deque
 from typing import TYPE_CHECKING, NamedTuple
 
 from gossip.drain.holds import Hold, Kind, Phase, holds_in
 from gossip.drain.releases import deploy_state, rollback_advice, rollback_release
 from gossip.serf.members import MemberStatus
+from gossip.text.shell import command_line, operands
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -42,6 +42,7 @@ class HoldChange(NamedTuple):
     phase: str
     text: str
     is_incomplete: bool = False  # a deploy has ended without success
+    services: tuple[str, ...] = ()  # those of a hold that has not ended
 
 
 class HoldHistory:
@@ -63,14 +64,18 @@ class HoldHistory:
                 self._changes.appendleft(_end_of(hold, member.name, now))
         for hold in after.values():
             if hold.id not in before or describe(before[hold.id]) != describe(hold):
-                self._changes.appendleft(HoldChange(now, member.name, hold.phase.value, describe(hold)))
+                services = tuple(target.service for target in hold.targets if not target.is_role)
+                change = HoldChange(now, member.name, hold.phase.value, describe(hold), services=services)
+                self._changes.appendleft(change)
 
     def events(self, to_unix_ms: Callable[[float], int]) -> tuple[HoldEvent, ...]:
         """Return the changes for the timeline. `to_unix_ms` converts a time on the monotonic clock."""
         from gossip.ipc.overview_bodies import HoldEvent  # an idle agent does not load the IPC types
 
         return tuple(
-            HoldEvent(to_unix_ms(each.at), each.member, each.phase, each.text, each.is_incomplete)
+            HoldEvent(
+                to_unix_ms(each.at), each.member, each.phase, each.text, each.is_incomplete, each.services
+            )
             for each in self._changes
         )
 
@@ -148,8 +153,8 @@ def _end_of(hold: Hold, member: str, now: float) -> HoldChange:
 def _end_command(hold: Hold, member: str, status: MemberStatus) -> str:
     """Return a quoted command, because it has names from the network and operators paste it into a shell."""
     if status is MemberStatus.FAILED:
-        return shlex.join(("gossip", "force-leave", member))
-    return shlex.join(hold.end_command.split(" "))
+        return command_line("gossip", "force-leave", *operands(member))
+    return hold.end_command
 
 
 def _subject(hold: Hold) -> str:

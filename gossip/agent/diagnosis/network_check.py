@@ -20,7 +20,7 @@ from gossip.agent.node.driver import Driver
 from gossip.agent.node.interfaces import UNSPECIFIED, source_towards
 from gossip.agent.node.join import failure_outcome
 from gossip.agent.node.seed_checks import SILENT_AFTER, Outcome
-from gossip.agent.node.symptoms import RECENT
+from gossip.agent.node.symptoms import RECENT, Conflict
 from gossip.agent.node.transport import connect
 from gossip.drain.protocol import TAG
 from gossip.ipc.doctor_bodies import DoctorFinding
@@ -75,14 +75,19 @@ class NetworkCheck:
                 return fault.seen
         return ""
 
+    def name_conflicts(self) -> dict[str, Conflict]:
+        """Return the conflicts that last. The second agent may have stopped, or have joined since."""
+        return {
+            name: conflict
+            for name, conflict in self._driver.symptoms.conflicts.items()
+            if self._is_recent(conflict.at) and conflict.theirs not in self._node.swim.table.name_at
+        }
+
     def _rejected_agents(self) -> Iterator[DoctorFinding]:
         """Yield findings for the agents that cannot join because of their name or key."""
-        symptoms, table = self._driver.symptoms, self._node.swim.table
-        for name, conflict in symptoms.conflicts.items():
-            # The second agent may have taken over the name since, or have joined under another name.
-            has_joined = conflict.theirs in table.name_at
-            if self._is_recent(conflict.at) and not has_joined:
-                yield name_conflict(name, conflict.mine, conflict.theirs)
+        symptoms = self._driver.symptoms
+        for name, conflict in self.name_conflicts().items():
+            yield name_conflict(name, conflict.mine, conflict.theirs)
         hosts = sorted(host for host, errors in symptoms.key_errors.items() if self._is_recent(errors.at))
         if hosts:
             yield key_mismatch(self._node.name, listed(hosts, MAX_LISTED_ADDRESSES))

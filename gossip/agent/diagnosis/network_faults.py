@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from gossip.ipc.doctor_bodies import DoctorFinding
 from gossip.text.phrases import listed
+from gossip.text.shell import command_line, operands
 from gossip.wire.address import Address
 
 ERROR, WARNING = "error", "warning"
@@ -87,7 +88,13 @@ def _lost_acks(link: Link) -> DoctorFinding:
 
 def nat_remedy(member: str, port: int) -> str:
     """Return how to delete the NAT entries that an earlier container has left on the host of `member`."""
-    return f"run 'conntrack -D -p udp --dport {port}' on the host of {member}"
+    command = command_line("conntrack", "-D", "-p", "udp", "--dport", port)
+    return f"run '{command}' on the host of {member}"
+
+
+def explain_command(member: str) -> str:
+    """Return the command that shows why `member` was suspected."""
+    return command_line("gossip", "explain", *operands(member))
 
 
 def silent_seed(observer: str, seed: str, addresses: Sequence[Address]) -> DoctorFinding:

@@ -3,7 +3,8 @@
 The dashboard is one static HTML file with a strict Content Security Policy. `openapi.json` describes the JSON
 API under ``/v1/`` and the health endpoints.
 
-`AccessControl` does the basic authentication, and protects against cross-site requests.
+`AccessControl` requires the password, or else a private address. It also protects against cross-site
+requests.
 
 A malicious web page can make a browser send requests to any address that the browser can reach, including
 this agent. With DNS rebinding, such a request has an unknown Host header. Otherwise it has a foreign origin.
@@ -20,12 +21,13 @@ from functools import cache, partial
 from hashlib import sha256
 from http import HTTPStatus
 from pathlib import Path
-from time import thread_time
+from time import process_time
 from urllib.parse import unquote_to_bytes
 
 import trio
 from msgspec.structs import replace
 
+from gossip.agent.access import Access, route_access
 from gossip.agent.agent import Agent, Section
 from gossip.agent.diagnosis.explain import explain_member
 from gossip.agent.diagnosis.overview import member_row, overview
@@ -72,8 +74,9 @@ MAX_CONNECTIONS_PER_SOURCE = 48
 
 PAGE = "/"
 """The only path that other sites may link to."""
-OPEN = ("/healthz", "/readyz")
-"""Paths that need no password. Supervisors poll them, and the responses reveal nothing about the cluster."""
+PUBLIC_CLIENT = (
+    "an agent without a password serves only private addresses: set GOSSIP_HTTP_AUTH=USER:PASSWORD"
+)
 
 
 class HttpApp:
@@ -104,7 +107,7 @@ class HttpApp:
         names = (agent.name, agent.config.http.rpartition(":")[0], *agent.config.http_names)
         self._server = HttpServer(
             listener,
-            routes,
+            {route: handler for route, handler in routes.items() if route_access(*route) <= Access.READ},
             ConnectionLimits(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_SOURCE),
             AccessControl(names, agent.config.http_auth).refuse,
         )
@@ -235,10 +238,10 @@ class EventBroadcaster:
         """Make snapshots while there are readers, until cancelled."""
         while True:
             await self._has_readers.wait()
-            used = thread_time()
+            used = process_time()  # a large snapshot is computed in worker threads
             self._wake = trio.Event()
             await self._take_snapshot()
-            await trio.sleep(max(MIN_INTERVAL, (thread_time() - used) / CPU_SHARE))
+            await trio.sleep(max(MIN_INTERVAL, (process_time() - used) / CPU_SHARE))
             with trio.move_on_after(IDLE_INTERVAL):
                 await self._wake.wait()
 
@@ -306,7 +309,11 @@ class AccessControl:
             return error_response(HTTPStatus.MISDIRECTED_REQUEST, reason)
         if _is_cross_site(request, host):
             return error_response(HTTPStatus.FORBIDDEN, "cross-origin requests are not allowed")
-        if self._credentials and request.path not in OPEN and not self._has_password(request):
+        if route_access(request.method, request.path) is Access.PROBE:
+            return None
+        if not self._credentials:
+            return error_response(HTTPStatus.FORBIDDEN, PUBLIC_CLIENT) if request.is_public else None
+        if not self._has_password(request):
             challenge = (("WWW-Authenticate", 'Basic realm="gossip", charset="UTF-8"'),)
             return replace(error_response(HTTPStatus.UNAUTHORIZED, "a password is needed"), headers=challenge)
         return None

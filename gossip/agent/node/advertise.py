@@ -3,6 +3,7 @@
 Until the agent has met another member, the address is a guess: that of the default route, as in Serf. The
 guess is wrong if the members use another network. In Docker Swarm, for example, the default route leads to
 the host. So the local address of the first successful join decides, whichever side has opened the connection.
+If that address is floating or temporary, `gossip.system.permanent_address` finds its replacement.
 
 The address changes before the agent sends its state, because peers treat a second address for one name as a
 name conflict. For the same reason, later joins change nothing.

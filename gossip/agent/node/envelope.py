@@ -11,11 +11,15 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from gossip.errors import RemoteProtocolError
+from gossip.system.private_networks import is_private
 from gossip.wire.anti_replay import ReplayError, ReplayWindow
 from gossip.wire.keyring import NONCE_BYTES, Keyring, fingerprint
 from gossip.wire.label import WrongLabelError, label_header
 from gossip.wire.packet import seal, unseal
 from gossip.wire.stream import StreamReader, seal_stream
+
+KEY_REMEDY = "give all members the same --encrypt-file, or the key 'none' if you trust the whole network"
+PUBLIC_PEER = f"an agent without a key talks only to private addresses: {KEY_REMEDY}"
 
 
 class RejectionCounts(Struct):
@@ -33,10 +37,16 @@ class RejectionCounts(Struct):
 class Envelope:
     """Wraps ("seals") and unwraps datagrams and stream messages according to this agent's settings."""
 
-    __slots__ = ("_header", "_label", "_replays", "compresses", "keyring", "refusals")
+    __slots__ = ("_header", "_label", "_replays", "admits_public", "compresses", "keyring", "refusals")
 
     def __init__(
-        self, *, compress: bool, keyring: Keyring | None, label: bytes = b"", check_label: bool = True
+        self,
+        *,
+        compress: bool,
+        keyring: Keyring | None,
+        label: bytes = b"",
+        check_label: bool = True,
+        allows_public_peers: bool = False,
     ) -> None:
         """Create an envelope.
 
@@ -49,13 +59,19 @@ class Envelope:
             label: The cluster's label, at most 255 bytes, or empty for no label.
             check_label: Whether incoming messages must carry the label. Pass False if a proxy in front of
                 this agent checks and removes it, as with memberlist's `SkipInboundLabelCheck`.
+            allows_public_peers: Whether the operator accepts plaintext from public addresses.
         """
+        self.admits_public = allows_public_peers or keyring is not None
         self.compresses = compress
         self._label = label
         self._header = label if check_label else b""
         self._replays = ReplayWindow()
         self.keyring = keyring
         self.refusals = RejectionCounts()
+
+    def admits(self, host: str) -> bool:
+        """Return whether the agent talks to the IP address `host`. Without a key, anyone could join."""
+        return self.admits_public or is_private(host)
 
     @property
     def overhead(self) -> int:

@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Callable
 
+from gossip.agent.node.envelope import KEY_REMEDY
 from gossip.serf.effects import (
     MemberEvent,
     MemberFailed,
@@ -54,6 +55,14 @@ class MemberEventLog:
         if held is not None:
             log.warning(
                 "peer violated the protocol", extra={"peer": peer, "reason": reason, "withheld": held}
+            )
+
+    def report_public_peer(self, peer: Address, now: float) -> None:
+        """Log that `peer` is not served, at most once a minute for all peers, because most are scanners."""
+        if (held := self._log_limiter.admit("public peer", now)) is not None:
+            log.warning(
+                "ignoring a peer with a public address, because this agent has no key",
+                extra={"peer": peer, "remedy": KEY_REMEDY, "withheld": held},
             )
 
     def report_address_reuse(

@@ -1,7 +1,7 @@
 """Lists this machine's IP addresses and routes, and chooses the address to bind to.
 
 This works only on Linux. To avoid a dependency, it reads IPv4 addresses with an ioctl and IPv6 addresses from
-/proc.
+/proc. Netlink only adds details, because a sandbox may forbid it.
 """
 
 import array
@@ -13,20 +13,36 @@ from ipaddress import IPv6Address, ip_address
 from pathlib import Path
 
 from gossip.errors import StartError
-from gossip.system.addresses import Row
+from gossip.system.addresses import Row, is_ipv6
+from gossip.system.netlink import read_assignments
+from gossip.system.permanent_address import permanent_host, replaceable_hosts
 from gossip.wire.address import Address
 
 UNSPECIFIED = ("0.0.0.0", "::")  # noqa: S104 - compared with, not bound to
 SIOCGIFCONF = 0x8912
 MAX_INTERFACES = 256
+MAX_ROUTE_LOOKUPS = 32
+"""For how many seeds and members one decision looks up the route."""
 _IFREQ = struct.Struct("16sHH4s16x")
 _IF_INET6 = Path("/proc/net/if_inet6")
 _ROUTES, _ROUTES_6 = Path("/proc/net/route"), Path("/proc/net/ipv6_route")
 
 
 def interface_addresses() -> list[Row]:
-    """Return the (interface, address) pairs of all interfaces that are up: IPv4 first, in kernel order."""
-    return _ipv4_addresses() + _ipv6_addresses()
+    """Return the (interface, address) pairs of all interfaces that are up.
+
+    IPv4 comes first. Each family is in kernel order, but its floating and temporary addresses come last.
+    """
+    replaceable = replaceable_hosts(read_assignments())
+    rows = _ipv4_addresses() + _ipv6_addresses()
+    return sorted(rows, key=lambda row: (is_ipv6(row[1]), row[1] in replaceable))
+
+
+def permanent_address(local: str, peers: Iterable[Address]) -> str:
+    """Return the address to advertise to `peers`, if a connection with them uses the address `local`."""
+    # The route to this machine's own address starts at that address, which says nothing about its network.
+    routed = {source for to in peers if (source := source_towards(to)) != to.host}
+    return permanent_host(local, read_assignments(), routed)
 
 
 def default_interface(*, ipv6: bool) -> str:

@@ -18,7 +18,12 @@ from gossip.agent.node.advertise import (
     second_choices,
 )
 from gossip.agent.node.egress_filter import EgressFilter
-from gossip.agent.node.interfaces import interface_addresses, source_towards
+from gossip.agent.node.interfaces import (
+    MAX_ROUTE_LOOKUPS,
+    interface_addresses,
+    permanent_address,
+    source_towards,
+)
 from gossip.agent.node.join import Apply
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.serf.node import SerfNode
@@ -54,7 +59,7 @@ class OwnAddress:
         self._initial = self.current
         self._certainty = Certainty.GUESSED if is_guessed else Certainty.DECIDED
         self._decision = trio.Event()
-        self._dialing_from: list[str] = []  # the local address of each outgoing push/pull
+        self._dialing_from: list[str] = []  # the address that each outgoing push/pull would advertise
 
     @property
     def current(self) -> Address:
@@ -90,6 +95,7 @@ class OwnAddress:
         if self.is_decided or not (local := source_towards(to)):
             yield
             return
+        local = permanent_address(local, [to])
         self._dialing_from.append(local)
         try:
             yield
@@ -98,14 +104,15 @@ class OwnAddress:
 
     async def connected(self, to: Address, local: str) -> None:
         """Choose the address to send over a new connection from `local` to `to`."""
-        if not listens_on(self._bound, local):
+        if self.is_decided or not listens_on(self._bound, local):
             return
-        if has_better_join(local, self._dialing_from, self.current.host, ipv6=self._prefers_ipv6):
+        host = permanent_address(local, [to])
+        if has_better_join(host, self._dialing_from, self.current.host, ipv6=self._prefers_ipv6):
             with trio.move_on_after(BETTER_JOIN_WAIT):
                 await self._decision.wait()
         if adopts_outgoing(self._certainty, local, is_to_self=to == Address(local, self.current.port)):
             self._certainty = Certainty.CONNECTED
-            self.move(local)
+            self.move(host)
 
     def replied(self, reply: PushPull, sent: str) -> None:
         """Handle the reply to a push/pull in which this agent has advertised the host `sent`."""
@@ -116,8 +123,11 @@ class OwnAddress:
         """Handle a push/pull that has arrived at `local`. Call this before encoding the reply."""
         if self.is_decided or not (hosts := self._other_hosts(request)):
             return
-        adopts = adopts_incoming(local, interface_addresses(), hosts)
-        self._decide(local if adopts else self.current.host)
+        if adopts_incoming(local, interface_addresses(), hosts):
+            peers = [Address(host, self.current.port) for host in hosts[:MAX_ROUTE_LOOKUPS]]
+            self._decide(permanent_address(local, peers))
+        else:
+            self._decide(self.current.host)
 
     def _decide(self, host: str) -> None:
         if not is_routable(host):

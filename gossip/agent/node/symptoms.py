@@ -80,6 +80,7 @@ class Symptoms:
         self.complaints: dict[str, PeerErrors] = {}  # by host
         self.key_errors: dict[str, PeerErrors] = {}  # by host
         self.label_errors: dict[str, PeerErrors] = {}  # by host
+        self.public_peers: dict[str, float] = {}  # when each host was last ignored for its public address
         self.conflicts: dict[str, Conflict] = {}  # by name
         # By member name: the unexpected source address of its pings, and when it was seen.
         self.elsewhere: dict[str, tuple[Address, float]] = {}
@@ -117,6 +118,10 @@ class Symptoms:
         """Record that a stream from `peer` (host:port) lacks this agent's label, or has another label."""
         _count_error(self.label_errors, peer, reason, now)
 
+    def public_peer(self, host: str, now: float) -> None:
+        """Record that `host` was ignored, because its address is public and this agent has no key."""
+        _put_last(self.public_peers, host, now)
+
     def stream(self, peer: str, now: float) -> None:
         """Record that `peer` (host:port) opened a stream to this agent."""
         host = peer.rpartition(":")[0]
@@ -148,6 +153,7 @@ class Symptoms:
         start = now - WINDOW
         self.complaints = {host: each for host, each in self.complaints.items() if each.at >= start}
         self.key_errors = {host: each for host, each in self.key_errors.items() if each.at >= start}
+        self.public_peers = {host: at for host, at in self.public_peers.items() if at >= start}
         self.conflicts = {name: each for name, each in self.conflicts.items() if each.at >= start}
         self.elsewhere = {name: each for name, each in self.elsewhere.items() if each[1] >= start}
         while self.delays and self.delays[0].at < start:

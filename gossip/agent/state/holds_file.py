@@ -13,11 +13,13 @@ from zlib import crc32
 
 from gossip.agent.config.systemd_unit import saved_keyring_path
 from gossip.drain.holds import Phase, holds_in, with_holds
-from gossip.drain.releases import deploy_tags, lasting_tags
+from gossip.drain.releases import deploy_tags, release_tags
 from gossip.system.atomic_file import replace_file
 from gossip.system.runtime_directory import SHARED_MEMORY, boot_id, is_private, make_private
 
 MAX_BYTES = 4096
+OBSOLETE_PREFIX = "baseline."
+"""Deploys of 0.12.0 have stored such tags, also in the agent's ``tags_file``. They are dropped."""
 
 
 def holds_path(environ: Mapping[str, str], name: str, address: str) -> Path:
@@ -39,7 +41,8 @@ def restore_tags(path: Path, tags: Mapping[str, str]) -> dict[str, str]:
     if not is_same_boot:
         remaining = (hold.abandoned() for hold in holds)
         holds = [hold for hold in remaining if hold is not None and hold.phase is Phase.FAILED]
-    restored = {**tags, **lasting_tags(saved)}
+    restored = {tag: value for tag, value in tags.items() if not tag.startswith(OBSOLETE_PREFIX)}
+    restored |= release_tags(saved)
     return with_holds(restored, holds) if holds else restored
 
 

@@ -47,6 +47,7 @@ from gossip.serf.node import SerfNode
 from gossip.serf.saved_state import KnownPeer
 from gossip.serving.close_on_fork import close_on_fork
 from gossip.settings.duration import Seconds
+from gossip.system.links import open_file, real_path
 from gossip.wire.address import Address
 
 FLUSH_INTERVAL = 0.5
@@ -267,7 +268,10 @@ def open_snapshot(path: Path, me: str, *, rejoin: bool) -> SnapshotFile:
         ConfigError: the file is not a snapshot, or the path is unusable.
         StartError: another agent is using the file.
     """
-    path = path.resolve()  # for a symlink, replace the target and not the link
+    try:
+        path = real_path(path)  # for a symlink, replace the target and not the link
+    except OSError as error:
+        raise ConfigError(f"cannot use snapshot {path}: {os_reason(error)}") from None
     fd, problem = None, ""
     try:
         fd = _open_locked(path)
@@ -292,8 +296,8 @@ def open_snapshot(path: Path, me: str, *, rejoin: bool) -> SnapshotFile:
 
 
 def _open_locked(path: Path) -> int:
-    """Open a regular file for appending, and lock it; links are not followed."""
-    fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_NONBLOCK, FILE_MODE)
+    """Open a regular file for appending, and lock it."""
+    fd = open_file(path, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NONBLOCK, FILE_MODE)
     try:
         _verify_regular(fd)
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -311,7 +315,7 @@ def _verify_regular(fd: int) -> None:
 def _read(path: Path) -> bytes:
     """Return the end of the file, starting at a line boundary. Return b"" if the file is unreadable."""
     try:
-        fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+        fd = open_file(path, os.O_RDONLY | os.O_NONBLOCK)
     except OSError:
         return b""
     try:

@@ -2,7 +2,8 @@
 
 Serf writes into the existing file. That follows links, keeps the owner and the mode, and works for a bind
 mount or in a read-only directory. But a crash or a full disk can leave the file empty. `update_file` works in
-the same layouts, and always leaves the old or the new content.
+the same layouts, and always leaves the old or the new content. Unlike Serf, it does not follow another
+user's link.
 """
 
 import errno
@@ -12,10 +13,11 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from gossip.system.atomic_file import OWNER_ONLY, path_exists, replace_file
+from gossip.system.atomic_file import DISK_ERRORS, OWNER_ONLY, path_exists, replace_file, write_in_place
+from gossip.system.links import real_path
 
 ALL_PERMISSIONS = 0o777
-DISK_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EIO)
+ACCESS_LIST = "system.posix_acl_access"
 
 
 def update_file(
@@ -38,25 +40,38 @@ def update_file(
     Raises:
         OSError: the file cannot be written, and has its old content.
     """
-    exists = path_exists(path)  # before `realpath`, so that the kernel can reject a link that is unsafe
-    target = Path(os.path.realpath(path))
+    target = real_path(path)
     replace = partial(replace_file, target, data, prefix=f".{target.name}.", durable=True)
-    if not exists:
+    if not path_exists(target):
         replace(mode=new_mode)
         return
-    old = path.stat()
+    old = target.lstat()
     if not stat.S_ISREG(old.st_mode):
         raise OSError(errno.EINVAL, "not a regular file")
     try:
-        replace(set_permissions=partial(_copy_permissions, old, max_mode))
+        replace(set_permissions=partial(_copy_permissions, old, _access_list(target), max_mode))
     except OSError as error:
         if error.errno in DISK_ERRORS:
             raise
-        write_in_place(path, data, padding)
+        write_in_place(target, data, padding)
 
 
-def _copy_permissions(old: os.stat_result, max_mode: int, fd: int) -> None:
-    """Give the new file `fd` the group, mode and owner of the `old` file, as far as this process may."""
+def _access_list(file: Path | int) -> bytes:
+    """Return the file's ACL (acl(5)), or no bytes if it has none."""
+    try:
+        return os.getxattr(file, ACCESS_LIST)
+    except OSError as error:
+        if error.errno not in (errno.ENODATA, errno.ENOTSUP):
+            raise
+    return b""
+
+
+def _copy_permissions(old: os.stat_result, acl: bytes, max_mode: int, fd: int) -> None:
+    """Give the new file `fd` the group, ACL, mode and owner of the `old` file, as far as this process may.
+
+    Raises:
+        OSError: the ACL cannot be copied.
+    """
     new, mode = os.fstat(fd), old.st_mode & max_mode
     # Avoid needless calls: a service's system call filter may kill the process for chown.
     if new.st_gid != old.st_gid:
@@ -64,37 +79,13 @@ def _copy_permissions(old: os.stat_result, max_mode: int, fd: int) -> None:
             os.fchown(fd, -1, old.st_gid)
         except OSError:  # the agent's own group gets only what other users had
             mode = mode & ~stat.S_IRWXG | (mode & stat.S_IRWXO) << 3
+    # With an ACL, the mode's group bits are the ACL's mask. So the mode is right only with the same ACL.
+    if acl:
+        os.setxattr(fd, ACCESS_LIST, acl)
+    elif _access_list(fd):  # inherited from the directory
+        os.removexattr(fd, ACCESS_LIST)
     with suppress(OSError):  # some file systems have no modes
         os.fchmod(fd, mode)
     if new.st_uid != old.st_uid:
         with suppress(OSError):
             os.fchown(fd, old.st_uid, -1)
-
-
-def write_in_place(path: Path, data: bytes, padding: bytes = b" ") -> None:
-    """Overwrite an existing file. After each system call, it has the old or the new content, and `padding`.
-
-    Raises:
-        OSError: the file cannot be written, and has its old content.
-    """
-    with path.open("r+b", buffering=0) as file:
-        fd, old = file.fileno(), file.readall()
-        size = max(len(old), len(data))
-        try:
-            _write_at(fd, len(old), padding * (size - len(old)))  # a full disk fails here
-            _write_at(fd, 0, data.ljust(size, padding))
-        except OSError:
-            with suppress(OSError):
-                _write_at(fd, 0, old.ljust(os.fstat(fd).st_size, padding))
-                file.truncate(len(old))
-            raise
-        with suppress(OSError):  # the new content is saved, and the padding is harmless
-            file.truncate(len(data))
-
-
-def _write_at(fd: int, offset: int, data: bytes) -> None:
-    """Write all of `data`, and wait for the disk, because some file systems report errors only then."""
-    written = 0
-    while written < len(data):
-        written += os.pwrite(fd, data[written:], offset + written)
-    os.fsync(fd)

@@ -34,6 +34,7 @@ from gossip.drain.protocol import ROLE
 from gossip.drain.targets import Endpoint, all_targets, endpoints
 from gossip.errors import ConfigError
 from gossip.run import reports
+from gossip.serf.tags import SUPERVISED
 from gossip.serving.log.handlers import logging_to_stderr
 from gossip.serving.readiness import check_ready_fd
 from gossip.settings.duration import Seconds
@@ -78,7 +79,10 @@ def run_supervised(
     # The readiness notification closes its descriptor, and some reports follow it.
     parent = None if config.ready_fd is None else os.dup(config.ready_fd)
     wait_until_joinable(config, parent, conditions)
+    # Labelled containers start and stop without the agent that advertises them.
+    serves_only_application = has_service(config) and not config.docker
     extension = Extension(
+        tags={SUPERVISED: "1"} if serves_only_application else {},
         tasks=() if has_service(config) else (_warn_without_service,),
         rename=None if "node_name" in origins else partial(_rename, config.node_name, parent),
     )

@@ -18,9 +18,17 @@ import trio
 
 from gossip.agent.agent import Agent
 from gossip.agent.node.advertise import is_routable, listens_on
-from gossip.agent.node.interfaces import UNSPECIFIED, default_interface, interface_addresses, source_towards
+from gossip.agent.node.interfaces import (
+    MAX_ROUTE_LOOKUPS,
+    UNSPECIFIED,
+    default_interface,
+    interface_addresses,
+    source_towards,
+)
 from gossip.serf.seeds import SeedKind
 from gossip.system.addresses import WATCH_INTERVAL, Row, WatchedAddress, is_ipv6
+from gossip.system.netlink import read_assignments
+from gossip.system.permanent_address import permanent_host
 from gossip.wire.address import Address
 
 SAFETY_INTERVAL = 30.0
@@ -29,8 +37,6 @@ _RTMGRP_LINK, _RTMGRP_IPV4_IFADDR, _RTMGRP_IPV6_IFADDR = 0x1, 0x10, 0x100
 log = logging.getLogger("gossip.agent")
 
 EXIT_MOVED = 3
-MAX_ROUTE_LOOKUPS = 32
-"""For how many seeds and members one check looks up the route."""
 
 AddressReader = Callable[[], Iterable[Row]]
 
@@ -102,12 +108,13 @@ def _was_reached(agent: Agent, since: float, present: Iterable[Row]) -> bool:
 
 
 def _sources_towards_peers(agent: Agent, *, ipv6: bool) -> set[str]:
-    """Return the local addresses of one family at which the routes to seeds and other members start."""
+    """Return the permanent addresses of one family at which the routes to seeds and other members start."""
     node = agent.driver.node
     peers = [to for seed in node.seeds.of_kind(*SeedKind) for to in node.seeds.addresses(seed)]
     peers += [member.address for member in node.notable_members() if member.name != node.name]
     usable = [to for to in peers if is_routable(to.host) and is_ipv6(to.host) == ipv6]
-    return set(map(source_towards, usable[:MAX_ROUTE_LOOKUPS]))
+    sources, assignments = set(map(source_towards, usable[:MAX_ROUTE_LOOKUPS])), read_assignments()
+    return {permanent_host(source, assignments, sources) for source in sources}
 
 
 class AddressEvents:

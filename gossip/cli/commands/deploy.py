@@ -41,6 +41,14 @@ def _checks(_ctx: click.Context, param: click.Parameter, texts: Sequence[str]) -
     return tuple(filter(None, texts))
 
 
+def _prefixes(_ctx: click.Context, param: click.Parameter, texts: Sequence[str]) -> tuple[str, ...]:
+    for text in filter(None, texts):
+        if not text.startswith("/") or not text.isprintable() or set(" ?#") & set(text):
+            advice = "write the start of a path, such as /static/, without a host or a query"
+            raise click.BadParameter(f"{text[:70]!r}: {advice}", param=param)
+    return tuple(filter(None, texts))
+
+
 def duration_option(name: str, default: str, text: str) -> Callable[[Callable[P, R]], Callable[P, R]]:
     """Return a flag that takes a duration, and passes it in seconds. `text` is its help."""
     return click.option(
@@ -49,15 +57,24 @@ def duration_option(name: str, default: str, text: str) -> Callable[[Callable[P,
 
 
 def path_option(text: str) -> Callable[[Callable[P, R]], Callable[P, R]]:
-    """Return the flag ``--check``, with the help `text`, and ``--check-assets``."""
+    """Return the flag ``--check``, with the help `text`, and the flags that refine it."""
     check = click.option("--check", metavar="PATH", multiple=True, callback=_checks, help=text)
     assets = click.option(
         "--check-assets",
         is_flag=True,
         help="The service must also serve the stylesheets and scripts of each checked page, except for "
-        "those of other hosts, and those that the previous release lacks too.",
+        "those of other hosts and other backends.",
     )
-    return lambda command: check(assets(command))
+    ignore = click.option(
+        "--check-ignore",
+        metavar="PREFIX",
+        multiple=True,
+        callback=_prefixes,
+        help="Skip the redirects and files whose paths start with PREFIX, such as a prefix that "
+        "HAProxy strips, or a known dead link. The PREFIX / also turns off a deploy's default check. "
+        "Repeatable.",
+    )
+    return lambda command: check(assets(ignore(command)))
 
 
 def common_options(command: Callable[P, R]) -> Callable[P, R]:
@@ -96,7 +113,7 @@ up_timeout = duration_option(
 )
 check_option = path_option(
     "A service gets traffic only after GET PATH returns 2xx or 3xx. Redirects within the host must not "
-    "loop or end in 5xx, unless the previous release's do too. The request has the headers of the load "
+    "loop or end in 5xx. The request has the Host of the backend's route, or the headers of the load "
     "balancers' health check. Write http://HOST/PATH to send another Host. Repeatable. "
     "Services in TCP mode are exempt if an HTTP service is checked too.",
 )
@@ -134,6 +151,8 @@ def deploy(*, command: Sequence[str], **flags: Any) -> int:  # noqa: ANN401
 
     COMMAND restarts or replaces the services. Hosts that deploy at the same time take turns. If COMMAND fails
     after it has replaced a service, or the new release is unhealthy, the service stays drained.
+
+    Without --check, GET / must return a status below 500 if it did so before COMMAND.
     """
     require_linux()
     from gossip.deploy.deploy import deploy  # `gossip --help` must not pay for these imports
@@ -145,7 +164,7 @@ def deploy(*, command: Sequence[str], **flags: Any) -> int:  # noqa: ANN401
     "gossip cancel shop",
     exit_codes={
         0: "The waiting deploys have ended, or there were none.",
-        124: "A load balancer did not confirm that, or is too old to cancel deploys.",
+        124: "A load balancer did not confirm that.",
     },
 )
 @click.command(cls=SerfCommand)
@@ -242,6 +261,7 @@ def _run(
     host = RealHost(agent, options.id, report_progress, child, service_pid)
     try:
         host.handle_signals()
+        host.require_permission()
         outcome = host.run(procedure(host, options))
     except AgentLostError as error:
         raise CommandFailedError(f"Error asking for the services: {error}") from None

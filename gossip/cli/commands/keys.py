@@ -1,17 +1,20 @@
 """``gossip keys``: list and change the encryption keys of the whole cluster (docs/protocol 8.4)."""
 
+import sys
+
 import click
 
 from gossip.cli.go_flags import SerfCommand
 from gossip.cli.help import documented
 from gossip.cli.output import columns
 from gossip.cli.rpc_options import agent_options, connected
-from gossip.errors import CommandFailedError
+from gossip.errors import CommandFailedError, ConfigError
 from gossip.ipc.client import Client, KeyChangeError
 from gossip.ipc.protocol import Command
 from gossip.ipc.query_bodies import KeyReport
 from gossip.text.escape import one_line
 from gossip.text.phrases import listed
+from gossip.wire.keyring import decode_key
 
 PROGRESS_TEXTS = {
     Command.INSTALL_KEY: ("Installing key", "installed key"),
@@ -26,14 +29,15 @@ MISSED_CHANGE = {
 }
 """What each change means for an absent member, and what the operator should do."""
 MAX_LISTED_MEMBERS = 50
+MAX_INPUT_BYTES = 1024
 
 
 @documented(
-    'gossip keys --install "$NEW_KEY"',
-    'gossip keys --use "$NEW_KEY"',
-    'gossip keys --remove "$OLD_KEY"',
+    "gossip keys --install - <new.key",
+    "gossip keys --use - <new.key",
+    "gossip keys --remove - <old.key",
     "gossip keys --list",
-    exit_codes={1: "The agent cannot be reached, or a member failed or did not respond."},
+    exit_codes={1: "The agent cannot be reached, or a member cannot follow the change or did not respond."},
 )
 @click.command(cls=SerfCommand)
 @click.option("--list", "is_list", is_flag=True, help="List each key and how many members have it.")
@@ -54,8 +58,11 @@ def keys(
 ) -> None:
     """List or change the encryption keys of all members.
 
-    To rotate a key, install the new key, use it, and then remove the old key. A stopped member misses
-    the change, so the command names such members first.
+    To rotate a key, install the new key, use it, and then remove the old key. Give '-' as KEY to read
+    the key from standard input, which hides it from other users.
+
+    A member rejects a change that it cannot save. --use and --remove change nothing while they could lock out
+    a member, or while a member has failed.
     """
     given = {Command.INSTALL_KEY: install, Command.USE_KEY: use, Command.REMOVE_KEY: remove}
     changes = [(command, key) for command, key in given.items() if key is not None]
@@ -65,9 +72,21 @@ def keys(
     if is_list:
         _list_keys(rpc_addr, rpc_auth)
     elif changes:
-        _change_key(*changes[0], rpc_addr, rpc_auth)
+        command, key = changes[0]
+        _change_key(command, _read_key() if key == "-" else key, rpc_addr, rpc_auth)
     else:
         raise click.UsageError("nothing to do: give --list, --install, --use or --remove", context)
+
+
+def _read_key() -> str:
+    """Return the key on standard input."""
+    data = sys.stdin.buffer.read(MAX_INPUT_BYTES) if sys.stdin else b""
+    text = "".join(data.decode(errors="replace").split())
+    try:
+        decode_key(text)
+    except ValueError:
+        raise ConfigError("standard input has no key: expected base64 of 16, 24 or 32 bytes") from None
+    return text
 
 
 def _list_keys(rpc_addr: str, rpc_auth: str) -> None:
@@ -78,7 +97,7 @@ def _list_keys(rpc_addr: str, rpc_auth: str) -> None:
             report, failure = client.change_key(Command.LIST_KEYS), ""
         except KeyChangeError as error:
             report, failure = error.report, str(error)
-    _show_messages(report)
+    _show_messages(report, "failed:" if failure else "note:")
     if failure:
         raise CommandFailedError(f"Failed to gather member keys: {one_line(failure)}")
     click.echo("==> Keys gathered, listing cluster keys...\n")
@@ -95,9 +114,9 @@ def _change_key(command: Command, key: str, rpc_addr: str, rpc_auth: str) -> Non
         try:
             report = client.change_key(command, key)
         except KeyChangeError as error:
-            _show_messages(error.report)
+            _show_messages(error.report, "failed:")
             raise CommandFailedError(f"Error {doing.lower()}: {one_line(str(error))}") from None
-    _show_messages(report)
+    _show_messages(report, "note:")
     click.echo(f"==> Successfully {done}!")
 
 
@@ -111,8 +130,7 @@ def _warn_about_absent_members(client: Client, consequence: str) -> None:
         click.echo(consequence, err=True)
 
 
-def _show_messages(report: KeyReport) -> None:
+def _show_messages(report: KeyReport, label: str) -> None:
     """Print the members' error messages and warnings."""
     if report.messages:
-        label = "failed:" if report.num_err else "note:"
         click.echo(columns([(label, name, text) for name, text in sorted(report.messages.items())]) + "\n")

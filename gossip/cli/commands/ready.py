@@ -32,6 +32,7 @@ MAX_NETWORK_PROBLEMS = 2
     exit_codes={
         0: "Every load balancer has the services in rotation.",
         1: "Not ready, or the agent cannot be reached. The last line says why.",
+        75: "The services pass their check, but Compose's update script has not admitted this container yet.",
     },
 )
 @click.command(cls=SerfCommand)
@@ -57,7 +58,7 @@ def ready(*, wait: float, remember: bool, rpc_addr: str, rpc_auth: str, **flags:
     succeeds once the load balancer has joined another member.
     """
     from gossip.deploy.host import AgentLostError
-    from gossip.deploy.outcome import Options, Result, RolloutError
+    from gossip.deploy.outcome import AWAITS_ADMISSION, Options, Result, RolloutError
     from gossip.deploy.ready import ready
     from gossip.deploy_host.real_host import RealHost  # `gossip --help` must not pay for these
     from gossip.drain.targets import parse_target
@@ -73,6 +74,9 @@ def ready(*, wait: float, remember: bool, rpc_addr: str, rpc_auth: str, **flags:
         else:
             message = host.run(ready(host, options)).message
     except RolloutError as error:
+        if error.exit_code == AWAITS_ADMISSION:
+            report_progress(f"not ready: {one_line(str(error))}")
+            return AWAITS_ADMISSION
         is_local = error.result is Result.UNHEALTHY
         causes = [] if is_local else _network_problems(rpc_addr, rpc_auth)
         raise CommandFailedError("; ".join([f"not ready: {error}", *causes])) from None
@@ -108,7 +112,8 @@ def admit(
     """Put a new container into rotation once it passes its check. The Compose 'update' script runs this.
 
     The tests and the exit codes are those of 'gossip ready'. NAME is a member, or SERVICE=ENDPOINT for a
-    labelled container.
+    labelled container. Without --check, GET / must return a status below 500 if it does so in the replaced
+    container.
     """
     from gossip.drain.hold_query import Replacement
 
@@ -135,7 +140,9 @@ async def _ready_once(host: "DeployHost", options: "Options", rpc_addr: str) -> 
     from gossip.deploy_host.repeated_ready import repeated_message
 
     subject = f"{rpc_addr} {options.services} {options.check} {options.soak}"
-    path = confirmation_file.confirmation_path(f"{subject} assets" if options.check_assets else subject)
+    if options.check_assets:
+        subject += " assets"
+    path = confirmation_file.confirmation_path(" ".join((subject, *options.check_ignore)))
     # A new container may have the address of an earlier one, whose verdict says nothing about it.
     earlier = None if options.replacement else confirmation_file.load_verdict(path)
     if isinstance(earlier, confirmation_file.Rejection):

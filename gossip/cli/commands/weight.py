@@ -27,6 +27,7 @@ from gossip.drain.weights import (
 from gossip.errors import ConfigError
 from gossip.serf.tags import SERVICE
 from gossip.settings.lenient import quoted
+from gossip.text.shell import command_line, operands
 
 RESET = "reset"
 PORT_TAG = "port"
@@ -79,9 +80,9 @@ def weight(service: str | None, value: str | None, role_tag: str, rpc_addr: str,
             tags = client.stats().get("tags", {})
     _show(tags, services)
     if wanted is not None:
+        reset = command_line("gossip", "weight", *operands(service or "", RESET))
         click.echo(
-            f"This weight lasts until 'gossip weight {service} {RESET}', "
-            "or until the agent reloads or restarts without a tags_file."
+            f"This weight lasts until '{reset}', or until the agent reloads or restarts without a tags_file."
         )
 
 

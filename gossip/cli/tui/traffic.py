@@ -14,6 +14,7 @@ from gossip.drain.health_query import (
     balancer_failed_text,
     decode_facts,
     decode_health,
+    decode_highlight,
     worst_first,
 )
 from gossip.drain.protocol import TAG
@@ -68,20 +69,20 @@ def query_traffic(client: Client, cluster: Overview, timeout: float) -> TrafficR
     return worst_report(alive, query_balancers(client, HEALTH, alive, timeout))
 
 
-def query_facts(client: Client, balancer: str, timeout: float) -> list[str]:
-    """Return what the clients of `balancer` have recently received, or nothing after `timeout` seconds."""
+def query_facts(client: Client, balancer: str, timeout: float) -> tuple[str, list[str]]:
+    """Return the highlight and the facts of `balancer`'s recent traffic, or none after `timeout` seconds."""
     request = SendQuery(
-        HOST_HEALTH, FACTS, nodes=(balancer,), wants_acks=False, timeout_ns=int(timeout * 1e9)
+        HOST_HEALTH, FACTS, (balancer,), {TAG: ".+"}, wants_acks=False, timeout_ns=int(timeout * 1e9)
     )
     with suppress(CommandRefusedError):  # too many queries are running
         for record in client.query(request):
             if record.type == "response":
-                return decode_facts(record.payload)
-    return []
+                return decode_highlight(record.payload), decode_facts(record.payload)
+    return "", []
 
 
 def query_notes(client: Client) -> tuple[str, ...]:
-    """Return the agent's notes. Call this last: an older agent rejects the command, and disconnects."""
+    """Return the agent's notes. An agent that rejects the command has none."""
     try:
         return client.notes()
     except CommandRefusedError:

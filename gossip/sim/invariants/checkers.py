@@ -97,11 +97,10 @@ class NodeChecker(Observer):
 
 
 class AgentStarts(Struct):
-    """When an agent with a given name was first and last started at a given address, in simulated time."""
+    """When an agent with a given name was last started at a given address, in simulated time."""
 
-    first: float
     latest: float
-    others: dict[str, tuple[int, float]]  # for each running host: its `life` and its local time at `first`
+    others: dict[str, tuple[int, float]]  # each running host's `life` and local time at the first start
 
 
 class Row(Struct, frozen=True):
@@ -133,7 +132,7 @@ class AddressChangeChecker(Observer):
         agent = self._agents.get((host.name, host.address))
         if agent is None:
             others = {other.name: (other.life, now + other.offset) for other in self._cluster.up()}
-            self._agents[host.name, host.address] = AgentStarts(now, now, others)
+            self._agents[host.name, host.address] = AgentStarts(now, others)
         else:
             agent.latest = now
 

@@ -24,7 +24,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.errors import is_transient
-from gossip.system.atomic_file import overwrite_file, replace_file
+from gossip.system.atomic_file import check_not_read_only, replace_file, write_in_place
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError, UnreachableError, first_existing
 from lb.haproxy.api.master import POLL_INTERVAL, Master, Processes, ReloadError
 from lb.haproxy.api.old_workers import OldWorkers
@@ -154,7 +154,8 @@ class HAProxy:
 
     def _empty_in_place(self) -> None:
         try:
-            overwrite_file(self.sockets.state_file, EMPTY_STATE)
+            check_not_read_only(self.sockets.state_file)
+            write_in_place(self.sockets.state_file, EMPTY_STATE, padding=b"\n")
         except OSError as error:
             raise HAProxyError(
                 f"cannot empty the state file {self.sockets.state_file}: {error.strerror}"

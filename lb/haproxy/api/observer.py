@@ -221,7 +221,8 @@ class WorkerObserver:
                 self.last_reading = replace(self.last_reading, servers=dict(self.last_reading.servers))
             return
         servers, backends = await show_stat.parse(table, self.last_reading.servers)
-        await self._use(WorkerView(parse_identity(info), start, servers, backends))
+        requests, groups = _number(info, "CumReq"), _number(info, "NbThreadGroups") or 1
+        await self._use(WorkerView(parse_identity(info), start, servers, backends, requests, groups))
         self._backends, self._read_at, self._all_read_at = _parse_backends(table), {}, start
 
     async def _read_some(self, backends: Collection[str]) -> bool:
@@ -243,7 +244,7 @@ class WorkerObserver:
             new_servers, new_responses = await show_stat.parse(table, last.servers)
             servers |= new_servers
             responses |= new_responses
-        await self._use(WorkerView(last.identity, start, servers, responses))
+        await self._use(replace(last, taken_at=start, servers=servers, backends=responses))
         self._backends |= fresh
         self._read_at |= dict.fromkeys(fresh, start)
         return True
@@ -276,6 +277,12 @@ class WorkerObserver:
         if activity != self._activity.get(command):
             self._activity[command], self._active_at = activity, trio.current_time()
         return info, table
+
+
+def _number(info: str, name: str) -> int | None:
+    """Return a number in the response to ``show info``, or None if this version of HAProxy lacks it."""
+    found = re.search(rf"^{name}: (\d+)$", info, re.MULTILINE)
+    return None if found is None else int(found[1])
 
 
 def _parse_backends(table: str) -> dict[str, _Backend]:

@@ -13,7 +13,6 @@ check run promptly.
 
 import re
 from collections.abc import Collection, Container, Iterator
-from itertools import pairwise
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -22,6 +21,7 @@ from gossip.errors import LocalProtocolError
 from gossip.text.host_port import host_port
 from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parser import ServerAddress
+from lb.haproxy.config.proxy import HAPROXY_DEFAULT_WEIGHT, written_weight
 from lb.policy.validation import is_safe_name, is_server_name
 from lb.policy.view import ServerName
 
@@ -117,16 +117,12 @@ def _enable_agent(name: ServerName) -> str:
 def update_instead_of_add(readded: Collection[NewServer], change: ServerChange) -> ServerChange:
     """Return `change` with address and weight updates in place of ``add server`` for `readded` servers.
 
-    These servers were removed earlier, but the worker still has them because requests refer to them. Only
+    These servers were removed earlier, but the worker still has them because something refers to them. Only
     their address, weight and state can have changed since then: any other change causes a reload.
     """
     names = {new.address.name for new in readded}
-    weights = [
-        (new.address.name, int(value))
-        for new in readded
-        for option, value in pairwise(new.options)
-        if option == "weight"
-    ]
+    written = {new.address.name: written_weight(new.options) for new in readded}
+    weights = [(name, HAPROXY_DEFAULT_WEIGHT if each is None else each) for name, each in written.items()]
     return replace(
         change,
         added=tuple(new for new in change.added if new.address.name not in names),

@@ -69,6 +69,17 @@ class ServerTable:
         """Return the digest in `variable`, or None if the worker has none or the read did not ask for it."""
         return parse_digest(self._head, variable)
 
+    def loaded_digest(self, variable: str) -> str | None:
+        """Return the digest of the file that the worker has loaded, whatever updates have followed."""
+        found = re.search(rf"^{variable}=(.*)", self._head, re.MULTILINE)
+        return None if found is None else found[1]
+
+    @property
+    def clients(self) -> int:
+        """The number of client connections."""
+        found = re.search(r"^CurrConns: (\d+)", self._head, re.MULTILINE)
+        return 0 if found is None else int(found[1])
+
     @property
     def reuses_moved_connections(self) -> bool:
         """Whether a connection that is busy during ``set server … addr`` gets further requests."""

@@ -16,7 +16,9 @@ COLUMNS = (
     "srvrecord",
 )  # fmt: skip
 """The columns that a state file requires. The later, optional columns would override the configuration."""
-_NUMERIC_COLUMNS = ("srv_op_state", "srv_admin_state", "srv_check_health", "srv_check_state", "srv_port")
+_NUMERIC_COLUMNS = (
+    "srv_op_state", "srv_admin_state", "srv_uweight", "srv_check_health", "srv_check_state", "srv_port",
+)  # fmt: skip
 _NUMBER = re.compile("[0-9]{1,10}")
 _STOPPED = 0  # SRV_ST_STOPPED
 _CHECK_CONFIGURED = 0x02  # CHK_ST_CONFIGURED

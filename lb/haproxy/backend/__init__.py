@@ -2,7 +2,7 @@
 
 Read the modules in this order:
 
-1. `choices` reads what the operator has set. `released_lines` tells those lines from gossip-lb's own.
+1. `choices` reads what the operator has set. `defaults` and `rule_kinds` know gossip-lb's own lines.
 2. `tuning` decides what gossip-lb adds. `modes` lists how generated and user-managed files differ.
 3. `cookies`, `old_worker_routing` and `waiting` each make the rules of one feature.
 4. `assemble` puts the lines in order.

@@ -5,7 +5,9 @@ from collections.abc import Iterable, Iterator, Mapping, Set
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lb.haproxy.backend import released_lines
+from lb.haproxy.backend import defaults
+from lb.haproxy.backend.rule_kinds import is_old_worker_rule, is_page_cookie_rule
+from lb.haproxy.config.line_values import line_value, option_values
 from lb.haproxy.config.parser import Line, server_options, split_words
 from lb.haproxy.config.proxy import Proxy
 from lb.policy.traffic.inputs import Affinity
@@ -18,8 +20,6 @@ _TIMING_KEYWORDS = frozenset(
 """The server options that decide when a server changes its state, or attach an action to that change."""
 _FIRST_OPTION = {"default-server": 1, "server": 3, "server-template": 4}
 """The index of the first server option in each kind of line."""
-_CONNECTION_LIMITS = ("option tcpka", "srvtcpka-idle", "srvtcpka-intvl", "srvtcpka-cnt", "timeout tunnel")
-"""The lines that decide how long a connection may last. A tunnel is a WebSocket, which cannot be retried."""
 _UNHASHED = ("roundrobin", "static-rr", "leastconn", "first", "random")
 """The algorithms of ``balance`` that ignore the request and its client."""
 
@@ -34,8 +34,9 @@ class Choices(Struct, frozen=True, kw_only=True):
     has_redispatch: bool
     has_retry_on: bool
     may_resend: bool  # HAProxy may retry a request that a server has already received
-    has_keepalive: bool
-    suits_keepalive: bool  # closing a silent connection leads to a retry, and overrides no limit
+    keepalive_option: bool | None  # whether the operator has turned TCP keepalive on or off
+    keepalive_keywords: Set[str]  # such as "srvtcpka-idle"
+    suits_keepalive: bool  # closing a silent connection leads to a retry
     is_checked: bool
     has_check_timing: bool  # ``timeout check``, or any of `_TIMING_KEYWORDS`
     server_options: Mapping[str, str]  # from the operator's ``default-server`` lines
@@ -55,14 +56,15 @@ def read_choices(proxy: Proxy) -> Choices:
         has_redispatch=proxy.find("option", "redispatch") is not None,
         has_retry_on=retry_on is not None,
         may_resend=proxy.is_http and not never_resends,
-        has_keepalive=proxy.find("option", "srvtcpka") is not None,
+        keepalive_option=keepalive_option(proxy),
+        keepalive_keywords={keyword for keyword in defaults.KEEPALIVE if proxy.find(keyword)},
         suits_keepalive=_suits_keepalive(proxy),
         # HAProxy rejects a check on a server that tracks another server.
         is_checked=proxy.server_keywords().isdisjoint(("no-check", "track")),
         has_check_timing=any(_check_timing_lines(proxy)),
         server_options=server_options(proxy.default_options),
         server_keywords=proxy.server_keywords(),
-        timeouts={name for name in ("connect", "queue", "tarpit") if proxy.find("timeout", name)},
+        timeouts={name for name in ("connect", "queue", "tarpit", "tunnel") if proxy.find("timeout", name)},
     )
 
 
@@ -72,20 +74,27 @@ def read_draft(draft: Proxy, own_lines: Iterable[str], timeout_connect: str) -> 
     `own_lines` come from the settings, and count even if they repeat a default. A line of the template counts
     only if the operator has edited it. `timeout_connect` is the value that the template was given.
 
-    Leaving out the template's lines is enough for most options. But for retries and check timing, a missing
-    line is an edit too, and the template's ``default-server`` line has several options. So those fields come
-    from a comparison of the whole draft with the template.
+    For retries and check timing, a line that is missing from the template is an edit too.
     """
-    lines = [Line(0, text, split_words(text)) for text in own_lines]
-    lines += released_lines.chosen_lines(draft, timeout_connect)
-    choices = read_choices(replace(draft, effective_lines=tuple(lines)))
-    has_timing_options = not _TIMING_KEYWORDS.isdisjoint(choices.server_options)
+    own = set(map(split_words, own_lines))
+    unedited = {*defaults.LINE_VALUES, line_value(("timeout", "connect", timeout_connect))}
+
+    def is_choice(line: Line) -> bool:
+        is_edit = line.words[0] != "default-server" and line_value(line.words) not in unedited
+        return is_edit or line.words in own
+
+    choices = read_choices(replace(draft, effective_lines=tuple(filter(is_choice, draft.effective_lines))))
+    retry_on = draft.find("retry-on")
+    options = option_values(server_options(draft.default_options))
+    edited = {key for key, value in option_values(defaults.FAST_CHECKS).items() if options.get(key) != value}
+    has_own_timing = not _TIMING_KEYWORDS.isdisjoint(choices.server_options)
+    edited_observe_options = options.keys() & (edited & OBSERVE_KEYWORDS | {"on-marked-down"})
     return replace(
         choices,
-        has_retries=not released_lines.has_only_default_retries(draft),
-        has_retry_on=not released_lines.has_default_retry_on(draft),
-        has_check_timing=has_timing_options or not released_lines.has_fast_checks(draft),
-        server_keywords=choices.server_keywords | released_lines.edited_observe_options(draft),
+        has_retries=choices.has_retries or draft.find("retries") is None,
+        has_retry_on=retry_on is None or line_value(retry_on.words) not in unedited,
+        has_check_timing=has_own_timing or not edited.isdisjoint(("fastinter", "fall")),
+        server_keywords=choices.server_keywords | edited_observe_options,
     )
 
 
@@ -95,7 +104,7 @@ def overriding_lines(proxy: Proxy, choices: Choices) -> Iterator[Line]:
         "retries": True,
         "option redispatch": not choices.pins_requests,
         "retry-on": choices.is_http,
-        "option srvtcpka": choices.suits_keepalive,
+        **dict.fromkeys(("option srvtcpka", *defaults.KEEPALIVE), choices.suits_keepalive),
     }
     yield from filter(None, (proxy.find(*start.split()) for start in is_default if is_default[start]))
     yield from _check_timing_lines(proxy)
@@ -116,7 +125,7 @@ def has_sticky_sessions(proxy: Proxy) -> bool:
     ``persist`` is ``persist rdp-cookie``. The unrelated ``option persist`` is `Proxy.pins_requests`.
     """
     rules = _placement_rules(proxy, "cookie", "stick", "persist", "use-server")
-    return not all(map(released_lines.is_page_cookie_rule, rules))
+    return not all(map(is_page_cookie_rule, rules))
 
 
 def relies_on_retry(proxy: Proxy) -> bool:
@@ -129,22 +138,27 @@ def relies_on_retry(proxy: Proxy) -> bool:
     if affinity_of(proxy) is Affinity.HASH:  # any other type of hash chooses the crashed server again
         hash_type = proxy.find("hash-type")
         return hash_type is not None and "consistent" in hash_type.words
-    rules = _placement_rules(proxy, "stick", "use-server")
-    return not all(released_lines.is_sticky_cookie_rule(line, proxy) for line in rules)
+    return any(_placement_rules(proxy, "stick", "use-server"))
+
+
+def keepalive_option(proxy: Proxy) -> bool | None:
+    """Return whether `proxy` turns TCP keepalive to its servers on or off, or None if it does neither."""
+    for line in reversed(proxy.effective_lines):
+        if line.words[-2:] in (("option", "srvtcpka"), ("option", "tcpka")):
+            return line.words[0] != "no"
+    return None
 
 
 def _placement_rules(proxy: Proxy, *keywords: str) -> Iterator[Line]:
     """Yield the lines with one of `keywords`, except the rule that applies only in an old worker."""
     lines = (line for line in proxy.effective_lines if line.words[0] in keywords)
-    return (line for line in lines if not released_lines.is_old_worker_rule(line))
+    return (line for line in lines if not is_old_worker_rule(line))
 
 
 def _suits_keepalive(proxy: Proxy) -> bool:
-    if not proxy.is_http or any(proxy.find(*start.split()) for start in _CONNECTION_LIMITS):
-        return False
     # Without a retry at another server, closing a connection would fail a request that might still succeed.
     never_retries = any(line.directive == "http-request disable-l7-retry" for line in proxy.effective_lines)
-    return not never_retries and _fails_over(proxy, "empty-response")
+    return proxy.is_http and not never_retries and _fails_over(proxy, "empty-response")
 
 
 def _fails_over(proxy: Proxy, failure: str) -> bool:
@@ -152,12 +166,12 @@ def _fails_over(proxy: Proxy, failure: str) -> bool:
     retry_on, retries = proxy.find("retry-on"), proxy.find("retries")
     if retry_on is not None and {failure, "all-retryable-errors"}.isdisjoint(retry_on.words):
         return False
-    if retries is not None and retries.words[-1] == "0":
+    if retries is not None and line_value(retries.words)[-1] == 0:
         return False
     redispatch = proxy.find("option", "redispatch")
     if redispatch is None:
         return not proxy.pins_requests
-    return redispatch.words[0] != "no" and redispatch.words[-1] != "0"
+    return redispatch.words[0] != "no" and line_value(redispatch.words)[-1] != defaults.Redispatch.NEVER
 
 
 def _check_timing_lines(proxy: Proxy) -> Iterator[Line]:

@@ -1,7 +1,6 @@
 """The table of differences between a generated and a user-managed backend.
 
-Each row names a behaviour, the modes that have it, and the reason. A difference with NO GOOD REASON remains
-because removing it would change haproxy.cfg, and so reload HAProxy at an upgrade.
+Each row names a behaviour, the modes that have it, and the reason.
 """
 
 from enum import Enum, auto
@@ -15,26 +14,19 @@ class Mode(Enum):
 
 
 ADDS_DEFAULTS = {Mode.USER_MANAGED}
-"""The backend gets each default of `tuning` that suits the operator's lines.
+"""The backend gets each of the `defaults` that suits the operator's lines.
 
-A generated backend instead inherits all defaults from the template, where operators can edit them. Its own
-lines override only the options that they name. So the modes differ for these lines:
+A generated backend instead inherits all defaults from the template, where operators can edit them. It gets
+lines that cancel the defaults that do not suit. The results differ only for these lines:
 
-    operator's line                      generated       user-managed       reason
-    timeout check                        FAST_CHECKS     HAProxy's timing   the template always has this line
-    timeout tunnel                       keepalive       no keepalive       the template always has this line
-    check timing on a server line        FAST_CHECKS     HAProxy's timing   NO GOOD REASON
-    retries 0, or any ban on failover    keepalive       no keepalive       NO GOOD REASON
-    option tcpka, or one srvtcpka-*      keepalive       only that line     NO GOOD REASON
+    operator's line                 generated     user-managed       reason
+    timeout check                   FAST_CHECKS   HAProxy's timing   the template always has this line
+    timeout tunnel                  keepalive     no keepalive       the template always has this line
+    a default-server option other   FAST_CHECKS   HAProxy's timing   it adjusts the template's line, which
+    than inter, fall and rise                                        shows the other options
+    timing on a server line         FAST_CHECKS   HAProxy's timing   members replace a file's server lines,
+                                                                     but a setting only adds a spare server
 """
-COMPLETES_CHECK_OPTIONS = {Mode.GENERATED}
-"""If the operator sets some check options, others are added to cancel the inherited `FAST_CHECKS`.
-
-A user-managed backend does not get `FAST_CHECKS` in that case, so HAProxy's defaults apply. NO GOOD REASON:
-a generated backend keeps ``rise 1``, whereas HAProxy has ``rise 2``.
-"""
-RESPECTS_PERSIST = {Mode.USER_MANAGED}
-"""``option persist`` and ``force-persist`` turn redispatch off. NO GOOD REASON why only in this mode."""
 RESPECTS_NO_CHECK = {Mode.USER_MANAGED}
 """``default-server no-check`` or ``track`` turns checks off. A template's server lines always say "check"."""
 LENGTHENS_CONNECT_TIMEOUT = {Mode.GENERATED}

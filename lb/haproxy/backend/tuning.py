@@ -3,42 +3,19 @@
 An option that the operator has set keeps its value, even if the default would lose fewer requests. Options
 that act together are added together or not at all, because one of them could change the meaning of the
 operator's: ``fastinter 50ms`` turns ``inter 3s fall 3`` from 6 s of tolerance into 0.1 s.
-
-The defaults are `RETRIES`, `Redispatch.EVERY_RETRY` and `FAST_CHECKS`, and in HTTP mode also `RETRY_ON` and
-`KEEPALIVE`. The built-in template has the same values as literals, which a generated backend inherits.
-Only its ``inter`` is a setting, `health_check_interval`.
 """
 
-from collections.abc import Iterator, Mapping
-from enum import IntEnum
+from collections.abc import Iterator
 
 from msgspec import Struct
 
-from lb.haproxy.backend import modes
+from lb.haproxy.backend import defaults, modes
 from lb.haproxy.backend.choices import OBSERVE_KEYWORDS, Choices
+from lb.haproxy.backend.defaults import Options, Redispatch
 from lb.haproxy.backend.modes import Mode
+from lb.haproxy.config.proxy import seconds_of
 from lb.policy.traffic.inputs import Affinity
 
-Options = Mapping[str, str]
-"""HAProxy's keywords, each with its value."""
-
-RETRIES = 3
-RETRY_ON = ("conn-failure", "empty-response")
-KEEPALIVE = {"srvtcpka-idle": "1s", "srvtcpka-intvl": "1s", "srvtcpka-cnt": "19"}
-"""Closes a connection after 20 s of silence, so that HAProxy can retry its request on another server."""
-FAST_CHECKS = {
-    "inter": "2s",
-    "fastinter": "50ms",
-    "downinter": "500ms",
-    "fall": "5",
-    "rise": "1",
-    "observe": "layer4",
-    "error-limit": "1",
-    "on-error": "fastinter",
-}
-"""A check waits for `inter`, so a silent server stays UP for 10 s, as with HAProxy's own defaults. A server
-that rejects its checks is DOWN 0.2 s after the first check, which a request's failed connection starts.
-"""
 UNOBSERVED = {"observe": "none"}
 """For a backend with affinity. Each connect timeout would fail the running check before its time."""
 RESTART_CHECKS = {"fastinter": "800ms", "fall": "4"}
@@ -48,17 +25,6 @@ MARK_DOWN = {"observe": "layer4", "error-limit": "1", "on-error": "mark-down"}
 """For a backend whose requests wait. A retry reaches the waiting listener only once all servers are DOWN."""
 STICKY_CONNECT_TIMEOUT = "12s"
 """For affinity with `MARK_DOWN`, where the first connect timeout moves all clients of a server."""
-
-
-class Redispatch(IntEnum):
-    """When a retry goes to another server. The values are those of ``option redispatch``."""
-
-    EVERY_RETRY = 1
-    LAST_RETRY = -1
-    """Or once the server is DOWN. With round robin, HAProxy still moves non-sticky clients at each retry.
-
-    With only two servers, ``leastconn`` or `wait_for_server`, they can wait as long as sticky clients.
-    """
 
 
 class Settings(Struct, frozen=True, kw_only=True):
@@ -78,34 +44,31 @@ class Tuning(Struct, frozen=True, kw_only=True):
 
     retries: int | None = None
     redispatch: Redispatch | None = None
-    retry_on: tuple[str, ...] = ()
+    retry_on: str = ""
     guards_retries: bool = False  # keeps a request such as a POST from being sent twice
-    keepalive: Options = {}
+    keepalive: tuple[str, ...] = ()  # whole lines
     timeouts: Options = {}
     checks: tuple[Options, ...] = ()  # server options; later ones override earlier ones
     tolerance: Options = {}  # the last server options, which override `checks`
     marks_down: bool = False  # `tolerance` includes `MARK_DOWN`
-    is_sticky: bool = False  # the values keep clients on their server during a short outage
 
 
 def decide(choices: Choices, settings: Settings, mode: Mode) -> Tuning:
     """Return what to add to a backend in which the operator has made these `choices`."""
     adds_defaults = mode in modes.ADDS_DEFAULTS
     adds_retry_on = adds_defaults and choices.is_http and not choices.has_retry_on
-    adds_keepalive = adds_defaults and choices.suits_keepalive and not choices.has_keepalive
     marks_down = _marks_down(choices, settings, mode)
     outlasts_restart = _outlasts_restart(choices, settings, mode)
     return Tuning(
         retries=_retries(choices, mode, outlasts_restart),
         redispatch=_redispatch(choices, settings, mode, marks_down),
-        retry_on=RETRY_ON if adds_retry_on else (),
+        retry_on=defaults.RETRY_ON if adds_retry_on else "",
         guards_retries=adds_defaults and choices.may_resend and not settings.retry_non_idempotent,
-        keepalive=KEEPALIVE if adds_keepalive else {},
+        keepalive=_keepalive(choices, mode),
         timeouts=_sticky_timeouts(choices, settings, mode) if marks_down else {},
         checks=tuple(_checks(choices, mode, marks_down, outlasts_restart)),
         tolerance=_tolerance(choices, settings, mode) | (MARK_DOWN if marks_down else {}),
         marks_down=marks_down,
-        is_sticky=choices.affinity is not Affinity.NONE or outlasts_restart,
     )
 
 
@@ -113,8 +76,17 @@ def _marks_down(choices: Choices, settings: Settings, mode: Mode) -> bool:
     """Return whether one failed connection marks a server DOWN, so that a retry can wait for a server."""
     if mode in modes.RESPECTS_NO_CHECK and not choices.is_checked:
         return False
+    if not settings.waits and _returns_slowly(choices, settings):
+        return False
     when_down = (*OBSERVE_KEYWORDS, "on-marked-down", "inter", "downinter", "fall", "rise")
     return settings.uses_listener and choices.server_keywords.isdisjoint(when_down)
+
+
+def _returns_slowly(choices: Choices, settings: Settings) -> bool:
+    """Return whether a server that has been DOWN for a moment takes long to get its requests back."""
+    usual = seconds_of(defaults.CHECK_INTERVAL) or 0.0
+    interval = seconds_of(settings.check_interval or "") or usual
+    return interval > usual or "slowstart" in choices.server_keywords
 
 
 def _outlasts_restart(choices: Choices, settings: Settings, mode: Mode) -> bool:
@@ -128,13 +100,15 @@ def _retries(choices: Choices, mode: Mode, outlasts_restart: bool) -> int | None
         return None
     if outlasts_restart:
         return RESTART_RETRIES
-    return RETRIES if mode in modes.ADDS_DEFAULTS else None
+    return defaults.RETRIES if mode in modes.ADDS_DEFAULTS else None
 
 
 def _redispatch(choices: Choices, settings: Settings, mode: Mode, marks_down: bool) -> Redispatch | None:
     """Return the value to add. It causes no retry by itself, so it also suits an operator's ``retries 0``."""
-    if choices.has_redispatch or (mode in modes.RESPECTS_PERSIST and choices.pins_requests):
+    if choices.has_redispatch:
         return None
+    if choices.pins_requests:
+        return None if mode in modes.ADDS_DEFAULTS else Redispatch.NEVER
     if choices.affinity is not Affinity.NONE:
         return Redispatch.LAST_RETRY
     # A healthy server may close a connection just as HAProxy reuses it, and only that server has the files of
@@ -143,7 +117,27 @@ def _redispatch(choices: Choices, settings: Settings, mode: Mode, marks_down: bo
     has_page_cookie = mode in modes.HAS_TEMPLATE_SETTINGS and settings.has_page_cookie
     if has_page_cookie and marks_down and not choices.has_retry_on:
         return Redispatch.LAST_RETRY
-    return Redispatch.EVERY_RETRY if mode in modes.ADDS_DEFAULTS else None
+    return defaults.REDISPATCH if mode in modes.ADDS_DEFAULTS else None
+
+
+def _keepalive(choices: Choices, mode: Mode) -> tuple[str, ...]:
+    """Return the lines that complete the operator's TCP keepalive, or that cancel the inherited keepalive."""
+    if not choices.is_http or choices.keepalive_option is False:
+        return ()
+    missing = {
+        key: value for key, value in defaults.KEEPALIVE.items() if key not in choices.keepalive_keywords
+    }
+    if mode in modes.ADDS_DEFAULTS:
+        # A tunnel is a WebSocket, which cannot be retried. Keepalive would override the operator's limit.
+        if not choices.suits_keepalive or "tunnel" in choices.timeouts:
+            return ()
+        option = () if choices.keepalive_option else ("option srvtcpka",)
+        return (*option, *defaults.option_words(missing))
+    if choices.suits_keepalive:
+        return ()
+    if choices.keepalive_option:
+        return tuple(f"{keyword} 0" for keyword in missing)  # 0 selects the kernel's value
+    return ("no option srvtcpka",)
 
 
 def _sticky_timeouts(choices: Choices, settings: Settings, mode: Mode) -> Options:
@@ -161,7 +155,11 @@ def _checks(choices: Choices, mode: Mode, marks_down: bool, outlasts_restart: bo
     has_affinity = choices.affinity is not Affinity.NONE
     if mode in modes.ADDS_DEFAULTS:
         if choices.is_checked and not choices.has_check_timing:
-            yield FAST_CHECKS | (UNOBSERVED if has_affinity else {})
+            yield (
+                {"inter": defaults.CHECK_INTERVAL}
+                | defaults.FAST_CHECKS
+                | (UNOBSERVED if has_affinity else {})
+            )
     elif has_affinity and not marks_down and choices.server_keywords.isdisjoint(OBSERVE_KEYWORDS):
         yield UNOBSERVED
     if outlasts_restart:
@@ -170,14 +168,14 @@ def _checks(choices: Choices, mode: Mode, marks_down: bool, outlasts_restart: bo
 
 def _tolerance(choices: Choices, settings: Settings, mode: Mode) -> dict[str, str]:
     """Return the options that keep the inherited `FAST_CHECKS` from changing what the operator has chosen."""
-    if mode not in modes.COMPLETES_CHECK_OPTIONS:
+    if mode in modes.ADDS_DEFAULTS:
         return {}
     chosen, interval = choices.server_options, settings.check_interval
     options = {} if interval is None else {"downinter": interval}
     if not chosen.keys().isdisjoint(("inter", "fall", "rise")):
-        inter = chosen.get("inter", interval or FAST_CHECKS["inter"])
-        # These are HAProxy's defaults. The inherited ``rise 1`` stays (see `modes.COMPLETES_CHECK_OPTIONS`).
-        options = {"fastinter": inter, "downinter": inter, "fall": "3", "observe": "none"}
+        inter = chosen.get("inter", interval or defaults.CHECK_INTERVAL)
+        # These are HAProxy's defaults.
+        options = {"fastinter": inter, "downinter": inter, "fall": "3", "rise": "2", "observe": "none"}
     if not OBSERVE_KEYWORDS.isdisjoint(chosen):  # the operator expects failed requests to mark a server DOWN
         options |= {"observe": "layer4", "error-limit": "3", "on-error": "mark-down"}
     return {key: value for key, value in options.items() if key not in chosen}

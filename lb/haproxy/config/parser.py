@@ -27,8 +27,7 @@ DIGEST_VARIABLE = "LB_DIGEST"
 MANAGED_BLOCK_DIGEST_VARIABLE = "GOSSIP_LB_MARKS"
 """The environment variable that holds the digest of a user-managed haproxy.cfg.
 
-It must differ from `DIGEST_VARIABLE`. Releases without managed blocks overwrite a file without making a
-backup if its `DIGEST_VARIABLE` is correct.
+It must differ from `DIGEST_VARIABLE`, which marks a file that gossip-lb may overwrite without a backup.
 """
 DIGEST_LINES = (("setenv", DIGEST_VARIABLE), ("setenv", MANAGED_BLOCK_DIGEST_VARIABLE))
 """The first two words of a line that sets the digest."""
@@ -210,7 +209,7 @@ def configured_servers(content: bytes) -> tuple[ServerAddress, ...]:
 
 def server_address(backend: str, words: Sequence[str]) -> ServerAddress:
     """Return the server that a ``server`` line of at least three `words` defines in `backend`."""
-    return ServerAddress(ServerName(backend, unquoted(words[1])), *_split_address(unquoted(words[2])))
+    return ServerAddress(ServerName(backend, unquoted(words[1])), *split_address(unquoted(words[2])))
 
 
 def server_options(words: Sequence[str]) -> dict[str, str]:
@@ -288,12 +287,13 @@ def templated_servers(found: Sequence[Section]) -> Iterator[ServerAddress]:
     for section, words in _server_lines(found, "server-template"):
         if (numbers := _RANGE.fullmatch(unquoted(words[2]))) is not None:
             first, last = (int(numbers[1] or 1), int(numbers[2]))
-            _, port = _split_address(unquoted("".join(words[3:4])))
+            _, port = split_address(unquoted("".join(words[3:4])))
             for number in range(first, min(last, first + MAX_TEMPLATE_SERVERS - 1) + 1):
                 yield ServerAddress(ServerName(section.name, f"{unquoted(words[1])}{number}"), None, port)
 
 
-def _split_address(text: str) -> tuple[str | None, int]:
+def split_address(text: str) -> tuple[str | None, int]:
+    """Return the IP address and the port in a server's address. A host name or a variable gives None."""
     host, _, port_text = _FAMILY.sub("", text).rpartition(":")
     port = parse_port(port_text)
     # If the port is not a plain number, as in `10.0.0.1:+1000`, only HAProxy knows the address.

@@ -19,6 +19,8 @@ HAPROXY_DEFAULT_WEIGHT = 1
 _DURATION = re.compile(r"([0-9]{1,10})(us|ms|s|m|h|d)?")
 _SECONDS = {"us": 1e-6, "ms": 1e-3, None: 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
 _SERVER_KEYWORDS = ("server", "server-template")
+_DYNAMIC = re.compile(r"(roundrobin|leastconn|first|random)\b.*")
+"""The ``balance`` algorithms that allow runtime changes. Other algorithms need consistent hashing."""
 
 
 class CheckRequest(Struct, frozen=True):
@@ -81,6 +83,14 @@ class Proxy(Struct, frozen=True):
         """The seconds for which one attempt to connect may last, or None if the proxy does not say."""
         line = self.find("timeout", "connect")
         return None if line is None else seconds_of(unquoted(line.words[-1]))
+
+    @property
+    def is_dynamic(self) -> bool:
+        """Whether HAProxy can add servers and change weights in this backend at runtime."""
+        balance, hashing = self.find("balance"), self.find("hash-type")
+        if balance is None or _DYNAMIC.fullmatch(" ".join(balance.words[1:])):
+            return True
+        return balance.words[1:2] != ("static-rr",) and hashing is not None and "consistent" in hashing.words
 
     @property
     def is_in_maintenance(self) -> bool:

@@ -109,6 +109,12 @@ class UserConfig:
         """Whether HAProxy treats warnings as errors."""
         return any(line.words[0] == "zero-warning" for line in self.global_lines())
 
+    @property
+    def hands_over_stick_table(self) -> bool:
+        """Whether a stick table chooses servers, and may survive a reload through a local peer."""
+        has_peers = any(section.keyword == "peers" for section in self.all_sections)
+        return has_peers and any(line.words[0] == "stick" for s in self.all_sections for line in s.lines)
+
     def global_insertion_point(self) -> InsertionPoint | None:
         """Return where to add lines to ``global``, or None if no ``global`` exists outside an ``.if``."""
         found = [s for s in self.sections if s.keyword == "global" and not self._depths[s.header.number][0]]

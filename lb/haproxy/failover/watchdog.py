@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from gossip.system.atomic_file import replace_file
+from gossip.system.links import open_file
 from lb.haproxy.api.blocking_socket import RECEIVE_BYTES, send_command
 
 HEARTBEAT_TIMEOUT = 60.0
@@ -57,9 +58,10 @@ def _end_ejections(heartbeat: Heartbeat) -> None:
 
 def _forget_states(state_file: Path, servers: Sequence[str]) -> None:
     """Remove `servers` from the state file. Otherwise, the next reload would drain them again."""
-    rows = state_file.read_text().splitlines(keepends=True)
+    with open(state_file, encoding="utf-8", opener=open_file) as file:
+        rows, mode = file.readlines(), os.fstat(file.fileno()).st_mode
     kept = "".join(row for row in rows if _server_of(row) not in servers)
-    replace_file(state_file, kept.encode(), prefix=".lb.", mode=state_file.stat().st_mode)
+    replace_file(state_file, kept.encode(), prefix=".lb.", mode=mode)
 
 
 def _server_of(row: str) -> str:

@@ -13,7 +13,7 @@ from itertools import islice
 
 from lb.haproxy.files.config_file import ConfigFile
 
-log = logging.getLogger("lb.deploy.foreign_edit")
+log = logging.getLogger("lb")
 
 EDITED = "edited"
 RUNTIME = "servers"

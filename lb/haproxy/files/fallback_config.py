@@ -17,7 +17,7 @@ from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.process.validate import Validator
 from lb.state_files.directory import SwapError
 
-log = logging.getLogger("lb.deploy.stand_in")  # not __name__, which is "__main__" when run as a program
+log = logging.getLogger("lb")
 
 INVALID = "invalid"
 REPLACED_NAME = ".lb.refused"

@@ -19,6 +19,7 @@ from msgspec import Struct
 
 from gossip.errors import os_reason
 from gossip.system.atomic_file import replace_file
+from gossip.system.links import open_file
 from lb.haproxy.files.config_file import content_hash
 
 log = logging.getLogger("lb")
@@ -112,7 +113,7 @@ class History:
 
     def _append(self, entry: HistoryEntry) -> None:
         # The leading line break ends a line that a crash left incomplete.
-        with os.fdopen(os.open(self._log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "wb") as file:
+        with open(self._log, "ab", opener=open_file) as file:
             file.write(b"\n" + _line(entry))
 
     def _prune(self) -> None:

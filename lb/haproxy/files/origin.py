@@ -14,7 +14,7 @@ from lb.haproxy.files.config_file import ConfigFile
 
 
 class FileOrigin(Enum):
-    """The origin of the file as it was found. The values are released log texts, worded after any repair."""
+    """The origin of the file as it was found. The values are texts for the log, worded after any repair."""
 
     NOWHERE = "there is none"
     OURS = "this program wrote it"

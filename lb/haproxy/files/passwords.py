@@ -48,13 +48,13 @@ class Passwords:
         if self._find_user is None:
             return
         target = self._target()
-        is_hidden = self.hide_in_file(target.name)
+        is_hidden = self._hide_in_file(target.name)
         if not is_hidden and not self._has_warned:
             extra = {"file": target, "do": "give the file a group that only HAProxy is in, and mode 640"}
             log.warning("other users can read a password in haproxy.cfg", extra=extra)
         self._has_warned = not is_hidden
 
-    def hide_in_file(self, name: str) -> bool:
+    def _hide_in_file(self, name: str) -> bool:
         """Apply `hide` to the existing file `name`. A file that cannot be read counts as hidden."""
         with suppress(OSError, SwapError):
             content = self._files.read(name, MAX_CONFIG_BYTES) or b""

@@ -19,6 +19,9 @@ LOG_LINES = (
     f'error-log-format "{_PREFIX} client"',  # failed handshakes and invalid requests
 )
 _NO_SERVER, _WAIT_SERVER = "<NOSRV>", "lb:wait"
+_UPLOAD_METHODS = ("POST", "PUT", "PATCH")
+_SLOW_SERVER_OR_UPLOAD = "timeout_server expired: the server is slow, or the client has stalled its upload"
+"""HAProxy 2.6 reports both in the same way."""
 _REASONS = {
     ("SC", _NO_SERVER): "the backend has no healthy server",
     ("PH", _WAIT_SERVER, "502"): "the server sent no valid response after the request had waited",
@@ -48,7 +51,8 @@ class FailedRequests:
         """Process any line of HAProxy's output. Return whether it has a format of `LOG_LINES`."""
         match line.split():
             case [first, _, state, status, backend, server, method, host, *path] if first == _PREFIX:
-                if (reason := _reason(state, server, status)) and self._budget.admit(reason, backend):
+                reason = _reason(state, server, status, method)
+                if reason and self._budget.admit(reason, backend):
                     request = {"status": status, "method": method, "host": host, "path": " ".join(path)}
                     target = {"backend": backend, "server": server.replace(_NO_SERVER, "-")}
                     log.warning("request failed", extra={**request, **target, "reason": reason})
@@ -63,12 +67,14 @@ class FailedRequests:
             )
 
 
-def _reason(state: str, server: str, status: str) -> str | None:
+def _reason(state: str, server: str, status: str, method: str) -> str | None:
     is_websocket = status == "101"
     has_ended_normally = state.startswith("-")  # any error is the application's own
     has_client_given_up = state.startswith(("C", "c"))
     if is_websocket or has_ended_normally or has_client_given_up:
         return None
+    if state == "sH" and method in _UPLOAD_METHODS:
+        return _SLOW_SERVER_OR_UPLOAD
     keys = (state, server, status), (state, server), (state,)
     other = f"HAProxy ended the request in the termination state {state}" if status[0] == "5" else None
     return next((_REASONS[key] for key in keys if key in _REASONS), other)

@@ -25,6 +25,8 @@ _STOP_BEGINS, _STOP_ENDS = "Exiting Master process", "All workers exited"
 _STOP_STEP = re.compile(r"\w+ worker .* exited with code (0|143)\b|socketpair: Cannot transfer the fd")
 """The normal end of a worker, and gossip-lb's poll that arrives after it."""
 _SERVER = re.compile(r"(?:Backup )?Server (?P<name>\S+) (?P<event>.*)")
+_WAIT_SERVER = "/lb:wait"
+"""Importing this name would load the configuration's parser into the image's small log filter."""
 _SET_DOWN = "is DOWN, changed from CLI"
 _ADMINISTRATIVE = re.compile(
     r"(is going DOWN for|was DOWN and now enters) maintenance(?! \()"  # a cause in brackets is a DNS failure
@@ -41,7 +43,7 @@ class LogLevels:
         self._prefixed: deque[str] = deque(maxlen=DUPLICATE_WINDOW)
         self._failed: dict[str, None] = {}  # servers whose last check failed, oldest first
         self._is_stopping = False
-        self._was_set_down = False  # the latest server to leave rotation got ``set server … health down``
+        self._was_set_down = False  # the latest server has left rotation although nothing has failed
 
     def level_of(self, line: str) -> int:
         """Return the log level for the next line."""
@@ -76,7 +78,9 @@ class LogLevels:
 
     def _server_level(self, name: str, event: str) -> int:
         if not event.startswith("is UP"):  # another thread's health check can pass between two lines
-            self._was_set_down = event.startswith(_SET_DOWN)
+            # The default wait also ends in a backend that has yet to get its first server.
+            ends_wait = name.endswith(_WAIT_SERVER) and not self._failed
+            self._was_set_down = ends_wait or event.startswith(_SET_DOWN)
         if _ADMINISTRATIVE.match(event):
             return logging.DEBUG
         if event.startswith("is DOWN"):

@@ -45,15 +45,28 @@ def haproxy_command(binary: str, config: Path, master_socket: Path) -> tuple[str
 
 
 def version_of(binary: str) -> tuple[int, int]:
-    """Return the version that ``binary -v`` reports, or (0, 0) if that fails. HAProxy need not be running."""
-    try:
-        result = subprocess.run(  # noqa: S603 - the administrator's own program
-            (binary, "-v"), capture_output=True, timeout=VERSION_TIMEOUT, check=False
-        )
-    except (OSError, subprocess.TimeoutExpired):
-        return (0, 0)
-    found = re.search(rb"version (\d+)\.(\d+)", result.stdout)
+    """Return the version that `binary` reports, or (0, 0) if that fails. HAProxy need not be running."""
+    found = re.search(rb"version (\d+)\.(\d+)", _build_information(binary))
     return (0, 0) if found is None else (int(found[1]), int(found[2]))
+
+
+def has_lua(binary: str) -> bool:
+    """Return whether `binary` reports that it was built with Lua. HAProxy need not be running."""
+    return b"+LUA" in _build_information(binary).split()
+
+
+def _build_information(binary: str) -> bytes:
+    """Return the output of ``binary -vv``, or b"" if that fails."""
+    try:
+        return subprocess.run(  # noqa: S603 - the administrator's own program
+            (binary, "-vv"),
+            env=without_secrets(dict(os.environ)),
+            capture_output=True,
+            timeout=VERSION_TIMEOUT,
+            check=False,
+        ).stdout
+    except (OSError, subprocess.TimeoutExpired):
+        return b""
 
 
 class Process:

@@ -77,7 +77,10 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     max_unavailable: Annotated[int | str | None, Key(works_in_any_file=True)] = None
     """How many hosts may deploy or be ejected at once. Default: as in `[lb]`."""
     eject: Annotated[bool | None, Key(needs_http=True, works_in_any_file=True)] = None
-    """[Eject](failures.md#a-failing-server-is-ejected) a failing HTTP server. Default: no."""
+    """[Eject](failures.md#a-failing-server-is-ejected) failing and slow HTTP servers.
+
+    Default: only a server that serves nothing. `false` ejects no server.
+    """
 
     def __post_init__(self) -> None:
         """Validate the values, which come from the operator."""

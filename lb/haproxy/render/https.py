@@ -1,4 +1,4 @@
-"""The HTTPS settings, and the frontend rules for HTTPS and forwarded headers. The module does no I/O.
+"""The HTTPS settings, and the frontend rules for HTTPS. The module does no I/O.
 
 `HttpsSettings` is what the operator writes in ``[lb.https]``. `Https` adds what gossip-lb has found on disk:
 the certificates and the ACME account. `lb.certificates.service` finds those.
@@ -31,7 +31,6 @@ _HSTS_MAX_AGE = re.compile(r"([0-9]{1,9})([smhd])")
 _SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 _RETIRED_HOST = re.compile(r"(\*\.)?[a-z0-9_.:-]{1,253}")
 _CERTIFICATE_NAME = re.compile(r"(\*\.)?[a-z0-9_][a-z0-9_.-]{0,252}")
-UNLESS_PROTO_IS_SENT = "unless { req.hdr(x-forwarded-proto) -m found }"
 _SAYS_HTTPS = "{ req.hdr(x-forwarded-proto) -i https }"
 _SENT_HTTPS_VARIABLE = "txn.lb_sent_https"
 _SENT_HTTPS = f"{{ var({_SENT_HTTPS_VARIABLE}) -m found }}"
@@ -225,35 +224,8 @@ def _safe_names(names: Iterable[str]) -> list[str]:
     return sorted({name for name in names if _CERTIFICATE_NAME.fullmatch(name)})
 
 
-def forwarding_rules(
-    trusted_proxies: tuple[str, ...], *, is_edge: bool, has_forwardfor: bool, is_plain: bool = False
-) -> Iterator[str]:
-    """Yield the frontend lines for ``X-Forwarded-Proto`` and ``X-Forwarded-For``.
-
-    At the edge, the headers that a peer sends are removed, unless the peer is one of `trusted_proxies`.
-    The peer's address is then appended, unless the operator has set ``option forwardfor`` for that purpose.
-    A frontend that `is_plain` is known to have no TLS, and gets a cheaper rule.
-    """
-    if trusted_proxies:  # the operator's lines can read the variable
-        yield from acl_lines("trusted_proxy src", trusted_proxies)
-        yield "http-request set-var(txn.client_ip) req.hdr_ip(X-Forwarded-For,-1) if trusted_proxy"
-    if is_edge:
-        condition = " unless trusted_proxy" if trusted_proxies else ""
-        yield f"http-request del-header X-Forwarded-For{condition}"
-        yield f"http-request del-header X-Forwarded-Proto{condition}"
-    if not has_forwardfor:
-        yield "# The forwardfor option would add a second header line, which some applications ignore."
-        has_one_line = "{ req.fhdr_cnt(x-forwarded-for) eq 1 }"
-        yield f"http-request replace-header X-Forwarded-For (.*) '\\1, %[src]' if {has_one_line}"
-        yield f"http-request add-header X-Forwarded-For %[src] unless {has_one_line}"
-    if not is_edge:
-        yield "# Without HTTPS settings, a proxy in front may terminate TLS. So any peer's scheme is kept."
-    action, scheme = ("add", "http") if is_plain else ("set", "%[ssl_fc,iif(https,http)]")
-    yield f"http-request {action}-header X-Forwarded-Proto {scheme} {UNLESS_PROTO_IS_SENT}"
-
-
 def is_https_line(line: str) -> bool:
-    """Return whether `line` is a frontend line that `Https` or `forwarding_rules` may have produced."""
+    """Return whether `line` is a frontend line that `Https` may have produced."""
     parts = (
         " crt-list ",
         " has_certificate ",

@@ -11,7 +11,7 @@ from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import sections, unquoted
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.config.user_config import UserConfig
-from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
+from lb.haproxy.render.managed_block_renderer import IDLE_CLOSE, ManagedBlockRenderer
 from lb.haproxy.render.own_servers import own_server_notes
 from lb.haproxy.render.renderer import ConfigRenderer
 from lb.policy.plan import Plan
@@ -22,7 +22,6 @@ _OTHER_CHECKS = frozenset(("agent-check", "layer7", "no-check"))
 _ANY_PAGE = "a page that every healthy server answers with 200"
 _IF_HOST = "if the application accepts only its own host names"
 _SPREAD = "close-spread-time"
-_IDLE_CLOSE = ("option", "idle-close-on-response")
 
 
 class CheckAdvice(NamedTuple):
@@ -53,7 +52,7 @@ SETTINGS_ADVICE = CheckAdvice(
 def advise(renderer: ManagedBlockRenderer) -> tuple[str, ...]:
     """Return notes about each managed backend, and about settings that make reloads drop requests."""
     notes = [note for name in renderer.protections for note in _backend_notes(renderer, name)]
-    return (*notes, *_reload_notes(renderer.file))
+    return (*notes, *_reload_notes(renderer))
 
 
 def health_check_note(proxies: Mapping[str, Proxy], plan: Plan, advice: CheckAdvice) -> str:
@@ -77,26 +76,20 @@ def waiting_notes(renderer: ConfigRenderer, plan: Plan) -> Iterator[str]:
     for name, waiting in renderer.waiting_in(plan).items():
         if waiting.limitation:
             yield f"wait_for_server in backend {name}: {waiting.limitation}"
-        elif waiting.uses_listener and not marks_down_on_error(proxies[name]):
+        elif waiting.uses_listener and not waiting.is_default and not marks_down_on_error(proxies[name]):
             limitation = "with your default-server options, requests fail until crashed servers are DOWN"
             yield f"wait_for_server in backend {name}: {limitation}"
 
 
 def stick_table_note(file: UserConfig) -> str:
     """Return a note if an old worker would serve requests after it has emptied a stick table, or ""."""
-    lingering = [str(proxy.section) for proxy in file.clients() if proxy.has_option(*_IDLE_CLOSE[1:])]
-    if not lingering or not _hands_over_stick_table(file):
+    lingering = [str(proxy.section) for proxy in file.clients() if proxy.has_option(*IDLE_CLOSE[1:])]
+    if not lingering or not file.hands_over_stick_table:
         return ""
     return (
         f"{', '.join(lingering)}: after a reload, a kept-alive request can ignore the stick table: "
-        f"set 'no {' '.join(_IDLE_CLOSE)}'"
+        f"set 'no {' '.join(IDLE_CLOSE)}'"
     )
-
-
-def _hands_over_stick_table(file: UserConfig) -> bool:
-    """Return whether a stick table chooses servers, and may survive a reload through a local peer."""
-    has_peers = any(section.keyword == "peers" for section in file.all_sections)
-    return has_peers and any(line.words[0] == "stick" for each in file.all_sections for line in each.lines)
 
 
 def ring_notes(contents: Iterable[bytes]) -> tuple[str, ...]:
@@ -130,7 +123,10 @@ def _backend_notes(renderer: ManagedBlockRenderer, name: str) -> Iterator[str]:
     yield from own_server_notes(renderer.proxies[name])
 
 
-def _reload_notes(file: UserConfig) -> Iterator[str]:
+def _reload_notes(renderer: ManagedBlockRenderer) -> Iterator[str]:
+    file = renderer.file
+    for proxy in renderer.closing_on_response:
+        yield f"{proxy.section} gets: {' '.join(IDLE_CLOSE)}"
     for line in file.global_lines():
         if line.words[0] == _SPREAD:
             yield f"{line.location}: {_SPREAD} lets reloads close connections in use: remove it"
@@ -139,9 +135,10 @@ def _reload_notes(file: UserConfig) -> Iterator[str]:
             "zero-warning: reloads forget which servers are down, because haproxy would warn about them: "
             "remove this setting to preserve server states"
         )
-    exposed = [str(proxy.section) for proxy in file.clients() if not proxy.has_option(*_IDLE_CLOSE[1:])]
-    if exposed and not _hands_over_stick_table(file):
+    others = (proxy for proxy in file.clients() if proxy not in renderer.closing_on_response)
+    exposed = [str(proxy.section) for proxy in others if not proxy.has_option(*IDLE_CLOSE[1:])]
+    if exposed and not file.hands_over_stick_table:
         yield (
             f"{', '.join(exposed)}: a client that reuses an idle connection after a reload loses a request: "
-            f"add '{' '.join(_IDLE_CLOSE)}'"
+            f"add '{' '.join(IDLE_CLOSE)}'"
         )

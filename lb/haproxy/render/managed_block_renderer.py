@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.errors import ConfigError
-from lb.haproxy.backend.assemble import Features, assemble
+from lb.haproxy.backend.assemble import Features, assemble, default_server_lines
 from lb.haproxy.backend.choices import overriding_lines, read_choices
 from lb.haproxy.backend.cookies import sticky
 from lb.haproxy.backend.modes import Mode
@@ -39,15 +39,21 @@ from lb.haproxy.config.parser import (
     ServerAddress,
     configured_servers,
     count_digests,
+    sections,
     set_digest,
+    split_address,
     unquoted,
 )
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.config.user_config import InsertionPoint, UserConfig, is_socket
+from lb.haproxy.render.own_servers import inherited_lines, lines_out_of_rotation, protocol_conflict
 from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.verify_output import inspect
-from lb.policy.plan import Backend, Plan, Server
+from lb.policy.plan import Backend, ClosedBackend, Plan, Server
+from lb.policy.view import ServerName, Servers
 
+IDLE_CLOSE = ("option", "idle-close-on-response")
+"""After a reload, an idle connection is closed only after its next response, so that no request is lost."""
 _NO_RETRIES = "in TCP mode, requests in flight on a crashed server are not retried"
 _ONLY_SERVERS = "only servers are added: this file has no defaults, and haproxy's other files are unknown"
 
@@ -99,9 +105,22 @@ class ManagedBlockRenderer:
             name: _protect(proxy, config, file, self._waiting.get(name, Waiting()))
             for name, proxy in self.proxies.items()
         }
+        previous = {each.name: each for each in sections(content) if each.keyword in BACKEND_SECTIONS}
+        self._inherited = {
+            name: inherited_lines(proxy, previous.get(name)) for name, proxy in self.proxies.items()
+        }
+        joins_reload = any(
+            not proxy.is_dynamic or self.protections[name].has_cookie for name, proxy in self.proxies.items()
+        )
+        self.closing_on_response = _can_close_on_response(file) if joins_reload else ()
         self.servers: tuple[ServerAddress, ...] = tuple(
             server for server in configured_servers(self.base) if server.name.backend in self.proxies
         )
+        self._out_of_rotation = {
+            ServerName(backend, server)
+            for backend, proxy in self.proxies.items()
+            for server in lines_out_of_rotation(proxy)
+        }
         # HAProxy warns about each server that is down in the state file. With zero-warning, such a warning
         # would prevent it from starting.
         state = () if file.is_strict else zip(STATE_KEYWORDS, ("local", config.state_file), strict=True)
@@ -142,7 +161,16 @@ class ManagedBlockRenderer:
             rules_point = self.file.rules_point(proxy.section, with_responses=backend.name in self._waiting)
             parts[rules_point] = protection.rules
             end = self.file.end_of(proxy.section)  # may equal `rules_point`
-            parts[end] = (*parts.get(end, ()), *protection.lines, *self._state, *servers)
+            parts[end] = (
+                *parts.get(end, ()),
+                *protection.lines,
+                *self._inherited[backend.name],
+                *self._state,
+                *servers,
+            )
+        for client in self.closing_on_response:
+            end = self.file.end_of(client.section)
+            parts[end] = (" ".join(IDLE_CLOSE), *parts.get(end, ()))
         blocks = {self._above[at.above]: make_managed_block(part, at.indent) for at, part in parts.items()}
         return set_digest(insert_managed_blocks(self.base, blocks))
 
@@ -159,16 +187,41 @@ class ManagedBlockRenderer:
 
     def _managed_servers(self, plan: Plan) -> Plan:
         """Return `plan` without the servers that already have a ``server`` line written by the operator."""
-        static = {(server.name.backend, server.host, server.port) for server in self.servers}
-        mixed = {backend for backend, _, _ in static}
+        static, names = self.own_endpoints({}), {server.name for server in self.servers}
+        mixed = {name.backend for name in names}
+
+        def is_managed(server: Server) -> bool:
+            # The plan gives a member the name of the line whose address HAProxy has resolved to the member's.
+            return (server.backend, server.host, server.port) not in static and server.full_name not in names
+
         return Plan(
             tuple(
-                Backend(b.name, tuple(s for s in b.servers if (s.backend, s.host, s.port) not in static))
-                if b.name in mixed
-                else b
+                Backend(b.name, tuple(filter(is_managed, b.servers))) if b.name in mixed else b
                 for b in plan.backends
             )
         )
+
+    def own_endpoints(self, views: Servers) -> dict[tuple[str, str, int], str]:
+        """Return the names of the operator's servers by backend, host and port.
+
+        If a line has a host name or a variable, its address is the one that HAProxy reports in `views`.
+        Such a line has no address if it is out of rotation, so that the member gets a server that serves.
+        """
+        endpoints = {}
+        for server in self.servers:
+            host, port = server.host, server.port
+            if host is None and server.name in views and server.name not in self._out_of_rotation:
+                host, port = split_address(views[server.name].address)
+            if host is not None:
+                endpoints[server.name.backend, host, port] = server.name.server
+        return endpoints
+
+    def closed_backends(self, current: bytes) -> Mapping[str, ClosedBackend]:
+        """Return the backends whose transport is unknown. They keep their servers of the `current` file."""
+        reasons = {name: why for name, proxy in self.proxies.items() if (why := protocol_conflict(proxy))}
+        servers = (*self.servers, *configured_servers(current)) if reasons else ()
+        endpoints = frozenset((server.name.backend, server.host, server.port) for server in servers)
+        return {name: ClosedBackend(reason, endpoints) for name, reason in reasons.items()}
 
     def _server_line(self, server: Server, protection: Protection, *, has_weight: bool) -> str:
         weight = f" weight {server.weight}" if has_weight else ""
@@ -182,10 +235,14 @@ def _protect(proxy: Proxy, config: RenderConfig, file: UserConfig, waiting: Wait
     name, choices = proxy.section.name, read_choices(proxy)
     settings = config.tuning_settings(name, uses_listener=waiting.uses_listener)
     tuning = decide(choices, settings, Mode.USER_MANAGED)
-    lines = assemble(name, proxy, tuning, Features(wait_lines=waiting.lines), Mode.USER_MANAGED)
+    lines = assemble(name, proxy, tuning, Features(wait_lines=waiting.lines))
     protection = Protection(
         rules=tuple(lines.rules),
-        lines=tuple(lines.options),
+        lines=(
+            *lines.options,
+            lines.old_worker_rule,
+            *default_server_lines(*tuning.checks, tuning.tolerance),
+        ),
         is_checked=choices.is_checked,
         has_cookie=proxy.is_http and bool(proxy.find("cookie")) and not sticky.has_keyword(proxy, "dynamic"),
         kept=tuple(f"{line.directive} ({line.location})" for line in overriding_lines(proxy, choices)),
@@ -202,6 +259,18 @@ def _protect(proxy: Proxy, config: RenderConfig, file: UserConfig, waiting: Wait
     # the options from the other files into this file.
     repeated = " ".join(proxy.default_options)
     return replace(protection, lines=(f"default-server {repeated}", *protection.lines))
+
+
+def _can_close_on_response(file: UserConfig) -> tuple[Proxy, ...]:
+    """Return the HTTP frontends for which `IDLE_CLOSE` is safe, unless the operator has decided."""
+    if file.hands_over_stick_table:
+        return ()
+    # Without a timeout, an idle client would keep an old worker for ever.
+    return tuple(
+        proxy
+        for proxy in file.editable("frontend", "listen")
+        if proxy.is_http and proxy.find("timeout", "client") and proxy.find(*IDLE_CLOSE) is None
+    )
 
 
 def _plan_waiting(proxies: Mapping[str, Proxy], config: RenderConfig, file: UserConfig) -> dict[str, Waiting]:

@@ -1,9 +1,15 @@
-"""Advice for replacing the operator's own ``server`` lines of a backend with members. No I/O."""
+"""What members take from the operator's own ``server`` lines, and advice for replacing those lines. No I/O.
 
-from collections.abc import Iterator, Mapping, Sequence
+A member's server *inherits* the options that those lines share, unless the operator's ``default-server`` has
+decided about the option. The managed block has them on a marked ``default-server`` line. The options of the
+*transport* say how HAProxy talks to a server. They stay on that line when the operator's last line is gone.
+"""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence, Set
 
 from lb.haproxy.backend.choices import affinity_of
-from lb.haproxy.config.parser import Line, server_options
+from lb.haproxy.config.parser import Line, Section, server_options, unquoted
 from lb.haproxy.config.proxy import Proxy
 from lb.policy.traffic.inputs import Affinity
 
@@ -12,6 +18,90 @@ _INDIVIDUAL = ("addr", "backup", "cookie", "disabled", "enabled", "guid", "id", 
 _FOR_HOST_NAMES = ("init-addr", "resolve-net", "resolve-opts", "resolve-prefer", "resolvers")
 """Options that members do not need, because their servers have IP addresses."""
 _NOT_SHARED = frozenset((*_INDIVIDUAL, *_FOR_HOST_NAMES, "check", "no-check"))
+_TLS = re.compile(
+    r"(no-)?(check-)?(ssl.*|sni.*|alpn)|verify(host)?|(ca|crl)-file|crt|cipher.*|(force|no)-(tls|ssl)v.*"
+)
+_CLEAR_TRANSPORT = re.compile(r"(check-)?(send-proxy.*|proto)|proxy-v2-options")
+_PROTOCOL = re.compile(r"ssl|send-proxy.*|proto")
+"""A server cannot understand a request that has the wrong choice of one of these options."""
+_OTHER_PORTS = ("port", "agent-port")
+_CHECK_OPTION = re.compile(r"port|(agent|check)-.*")
+_MARK = "# from your server lines"
+
+
+def inherited_lines(proxy: Proxy, previous: Section | None) -> tuple[str, ...]:
+    """Return the line that gives members their inherited options, if there are any.
+
+    `previous` is the section of `proxy` in the current haproxy.cfg, with its managed blocks.
+    """
+    servers = _own_options(proxy)
+    options = _compare(servers, proxy)[0]
+    if not servers and previous is not None:
+        marked = (line for line in previous.lines if line.text.rstrip().endswith(_MARK))
+        options = server_options([word for line in marked for word in line.words[1:]])
+    if not options.keys().isdisjoint(_OTHER_PORTS):  # a member advertises one port, and may have no other
+        options = {name: value for name, value in options.items() if not _CHECK_OPTION.fullmatch(name)}
+    if len(servers) < 2:  # a single line does not show which of its options suit other servers
+        options = {name: value for name, value in options.items() if _is_transport(name)}
+    if options.get("weight") == "0":  # the operator has retired the lines, not the backend
+        del options["weight"]
+    defaults = proxy.server_keywords()
+    options = {name: value for name, value in options.items() if not _is_decided(name, defaults)}
+    return (f"default-server {_format(options)}  {_MARK}",) if options else ()
+
+
+def lines_out_of_rotation(proxy: Proxy) -> Iterator[str]:
+    """Yield the names of the operator's servers whose options keep ordinary requests away."""
+    for line in (line for line in proxy.section.lines if line.words[0] == "server"):
+        options = server_options(line.words[3:])
+        if "disabled" in options or "backup" in options or options.get("weight") == "0":
+            yield unquoted(line.words[1])
+
+
+def protocol_conflict(proxy: Proxy) -> str | None:
+    """Return why it is unknown how to talk to a member's server in `proxy`, or None."""
+    (shared, differing), defaults = _compare(_own_options(proxy), proxy), proxy.server_keywords()
+    inherits_tls = "ssl" in shared and not _is_decided("ssl", defaults)
+    for name in differing:
+        is_needed = _PROTOCOL.fullmatch(name) or (inherits_tls and _TLS.fullmatch(name))
+        if is_needed and not _is_decided(name, defaults):
+            return f"the server lines differ in {name}: choose for new servers on a default-server line"
+    return None
+
+
+def _is_transport(option: str) -> bool:
+    return bool(_TLS.fullmatch(option) or _CLEAR_TRANSPORT.fullmatch(option))
+
+
+def _is_decided(option: str, defaults: Set[str]) -> bool:
+    """Return whether the options of the operator's ``default-server`` lines turn `option` on or off."""
+    if "no-ssl" in defaults and _TLS.fullmatch(option):
+        return True
+    if option.startswith("send-proxy"):  # its versions exclude each other
+        return any(name.removeprefix("no-").startswith("send-proxy") for name in defaults)
+    return option.removeprefix("no-") in {name.removeprefix("no-") for name in defaults}
+
+
+def _own_options(proxy: Proxy) -> list[dict[str, str]]:
+    """Return the options of each of the operator's servers, including those of ``default-server``."""
+    defaults = server_options(proxy.default_options)
+    written = (server_options(line.words[3:]) for line in proxy.section.lines if line.words[0] == "server")
+    # A backup server is often another application, such as a maintenance page.
+    return [{**defaults, **options} for options in written if "backup" not in options]
+
+
+def _compare(servers: Sequence[Mapping[str, str]], proxy: Proxy) -> tuple[dict[str, str], list[str]]:
+    """Return the options that all `servers` have and ``default-server`` lacks, and those that differ."""
+    defaults = server_options(proxy.default_options)
+    shared: dict[str, str] = {}
+    differing: list[str] = []
+    for name in dict.fromkeys(name for options in servers for name in options if name not in _NOT_SHARED):
+        values = {options.get(name) for options in servers}
+        if len(values) > 1:
+            differing.append(name)
+        elif values != {defaults.get(name)}:
+            shared[name] = servers[0][name]
+    return shared, differing
 
 
 def own_server_notes(proxy: Proxy) -> Iterator[str]:
@@ -28,22 +118,13 @@ def own_server_notes(proxy: Proxy) -> Iterator[str]:
 
 
 def _option_notes(proxy: Proxy, lines: Sequence[Line]) -> Iterator[str]:
-    """Yield notes about the options of `lines` that the servers of members would lack."""
-    defaults = server_options(proxy.default_options)
-    written = [server_options(line.words[3:]) for line in lines]
-    # A backup server is often another application, such as a maintenance page.
-    servers = [{**defaults, **options} for options in written if "backup" not in options]
-    shared: dict[str, str] = {}
-    differing: list[str] = []
-    for name in dict.fromkeys(name for options in servers for name in options if name not in _NOT_SHARED):
-        values = {options.get(name) for options in servers}
-        if len(values) > 1:
-            differing.append(name)
-        elif values != {defaults.get(name)}:
-            shared[name] = servers[0][name]
+    """Yield notes about the options of `lines` that the servers of members would lack without them."""
+    shared, differing = _compare(_own_options(proxy), proxy)
+    if conflict := protocol_conflict(proxy):
+        yield f"backend {proxy.section.name} gets no new servers, because {conflict}"
     if shared:
         yield (
-            f"backend {proxy.section.name}: new servers will lack the options of your server lines: "
+            f"backend {proxy.section.name}: new servers can lose the options of your server lines: "
             f"add 'default-server {_format(shared)}' below line {lines[-1].number}"
         )
     if differing:

@@ -9,7 +9,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.errors import ConfigError
+from lb.haproxy.backend.defaults import CHECK_INTERVAL
 from lb.haproxy.backend.tuning import Settings
+from lb.haproxy.backend.waiting.script import can_load_from
 from lb.haproxy.render import values
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.binds import check_distinct, check_not_identical
@@ -56,7 +58,9 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     routes: Annotated[tuple[Route, ...], Key(is_derived=True)] = ()
     backend: Annotated[dict[str, BackendSettings], Key(is_derived=True)] = {}  # by the backend's name
     https: Annotated[Https | None, Key(is_derived=True)] = None  # applies to the first frontend
-    trusted_proxies: Annotated[tuple[str, ...], _in_lb(check=check_networks)] = ()
+    trusted_proxies: Annotated[
+        tuple[str, ...], _in_lb(check=check_networks, printed_by="frontend.rules", is_essential=True)
+    ] = ()
     proxy_protocol_from: Annotated[
         tuple[str, ...],
         _in_lb(check=check_networks, needs_http=True, printed_by="frontend.rules", is_essential=True),
@@ -93,7 +97,9 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     balance: Annotated[str, Key(check=values.check_balance)] = "roundrobin"
     """Load balancing algorithm: `roundrobin`, `leastconn`, `first` or `random`."""
     health_check: Annotated[str, Key(check=values.check_health_check, needs_http=True)] = ""
-    health_check_interval: Annotated[str, _in_lb(check=values.check_interval, is_essential=True)] = "2s"
+    health_check_interval: Annotated[str, _in_lb(check=values.check_interval, is_essential=True)] = (
+        CHECK_INTERVAL
+    )
     sticky_cookie: Annotated[str, Key(check=values.check_optional_name, printed_by="backend.rules")] = ""
     """Name of the cookie for [sticky sessions](haproxy.md#sticky-sessions)."""
     page_cookie: Annotated[str, Key(check=values.check_optional_name, printed_by="backend.rules")] = ""
@@ -108,7 +114,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     timeout_connect: Annotated[str, _duration()] = "4s"
     """Timeout for each of the four connection attempts. Default in a sticky backend that waits: 12s."""
     timeout_client: Annotated[str, _duration()] = "50s"
-    """How long a client may be inactive."""
+    """How long a client may be inactive. For HTTP the default is 2m, so that slow downloads continue."""
     timeout_server: Annotated[str, _duration()] = "50s"
     """How long a server may be inactive, before its response or between two server-sent events."""
     timeout_tunnel: Annotated[
@@ -131,7 +137,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         values.check_one_cookie(self.sticky_cookie, self.page_cookie)
         for field, limit in (("admin_socket", MAX_SOCKET_PATH), ("state_file", MAX_FILE_PATH)):
             values.check_path(field, getattr(self, field), limit)
-        if self.has_waits and ("'" in self.directory or not self.directory.isprintable()):
+        if self.has_waits and not can_load_from(self.directory):
             raise ConfigError(f"wait_for_server cannot be used in {self.directory!r}: rename that directory")
         _check_log(self.log)
 
@@ -189,13 +195,20 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         )
 
     def wait_of(self, backend: str) -> float:
-        """Return the seconds for which the requests of `backend` wait for a server, or 0."""
+        """Return the seconds that `wait_for_server` sets for `backend`, or 0."""
+        return values.wait_seconds(self._wait_setting_of(backend))
+
+    def may_wait_by_default(self, backend: str) -> bool:
+        """Return whether the settings leave it to gossip-lb whether the requests of `backend` wait."""
+        return not self._wait_setting_of(backend) and not self.settings_of(backend).sticky_cookie
+
+    def _wait_setting_of(self, backend: str) -> str:
         own = self.backend.get(backend, _EMPTY_TABLE)
         if own.is_tcp:
-            return 0.0
-        return values.wait_seconds(
-            self.wait_for_server if own.wait_for_server is None else own.wait_for_server
-        )
+            return "off"
+        if own.wait_for_server is None:
+            return self.wait_for_server
+        return own.wait_for_server or "off"  # an empty value cancels the general setting
 
     @property
     def has_waits(self) -> bool:

@@ -22,8 +22,6 @@ a prefix of ``route:HOST:PATH``: first with the request's host, then with each w
 The Runtime API's ``show map`` prints the whole file, including its passwords. If a socket with restricted
 rights could send that command (`has_restricted_socket`), `linear_lookup` replaces the map. Sockets in
 HAProxy's other configuration files are not found.
-
-Custom templates may instead print one ``use_backend`` rule for each `Route`, which HAProxy tries in order.
 """
 
 import posixpath
@@ -41,7 +39,7 @@ from lb.policy.validation import parse_port
 
 ALL = "*"
 MAX_ROUTES = 1000
-"""A template that prints each route's condition makes HAProxy try the routes one after the other."""
+"""With `linear_lookup`, HAProxy tries the routes one after the other."""
 MAX_PATH = 1024
 """Characters of a route's path, after percent-encoding."""
 MAX_PARENT_SEGMENTS = 8
@@ -92,7 +90,7 @@ _NORMALIZED_PATH = "'{}'".format(
 VARIABLE_PREFIX = "txn.route_"
 """The start of the name of every HAProxy variable that routes use."""
 PATH_VARIABLE = f"{VARIABLE_PREFIX}path"
-"""The HAProxy variable in which `route_rules` store the normalized request path."""
+"""The HAProxy variable in which `_path_rules` store the normalized request path."""
 _PATH_RULES = (
     f"http-request set-var({PATH_VARIABLE}) {_NORMALIZED_PATH}",
     f"http-request deny deny_status 400 if {{ var({PATH_VARIABLE}) -m str .. }}",
@@ -118,13 +116,11 @@ _REDIRECT_RULE = (
 class Route(Struct, frozen=True):
     """Requests that meet HAProxy's `condition` ("" for all requests) go to `backend`, which may be a URL.
 
-    `condition` stands alone. `short_condition` is equivalent and faster, but needs the lines of
-    `route_rules` in the same frontend. `key` stands for the same requests in `route_table`.
+    `condition` needs the lines of `_path_rules`. `key` stands for the same requests in `route_table`.
     """
 
     backend: str
     condition: str
-    short_condition: str = ""
     key: str = ""
 
 
@@ -174,30 +170,25 @@ def parse_routes(table: Mapping[str, str], backends: Container[str]) -> tuple[Ro
                 "add it there"
             )
     return tuple(
-        Route(
-            routes[pattern],
-            _condition(pattern, _NORMALIZED_PATH),
-            _condition(pattern, f"var({PATH_VARIABLE})"),
-            _key(pattern),
-        )
+        Route(routes[pattern], _condition(pattern), _key(pattern))
         for pattern in sorted(routes, key=_precedence)
     )
 
 
-def route_rules(routes: Iterable[Route]) -> tuple[str, ...]:
-    """Return the frontend lines that the short conditions of `routes` need; none if no route has a path."""
-    return _PATH_RULES if any(PATH_VARIABLE in route.short_condition for route in routes) else ()
+def _path_rules(routes: Iterable[Route]) -> tuple[str, ...]:
+    """Return the frontend lines that the conditions of `routes` need; none if no route has a path."""
+    return _PATH_RULES if any(PATH_VARIABLE in route.condition for route in routes) else ()
 
 
 def route_lookup(routes: Sequence[Route]) -> tuple[str, ...]:
-    """Return the frontend lines that choose a backend from `route_table`. They include `route_rules`.
+    """Return the frontend lines that choose a backend from `route_table`.
 
     There is one lookup for all exact hosts, one for all wildcards with the same number of labels, and one
     for ``*``.
     """
     if not routes:
         return ()
-    path_rules = route_rules(routes)
+    path_rules = _path_rules(routes)
     hosts = [route.key.removeprefix(KEY_PREFIX).partition(":")[0] for route in routes]
     hosts.sort(key=lambda host: (host.startswith(ALL), -host.count(".")))
     return (
@@ -215,13 +206,13 @@ def route_lookup(routes: Sequence[Route]) -> tuple[str, ...]:
 
 def linear_lookup(routes: Sequence[Route]) -> tuple[str, ...]:
     """Return frontend lines that do what `route_lookup` does without a map, by trying one rule per route."""
-    rules = list(route_rules(routes))
+    rules = list(_path_rules(routes))
     if has_redirects(routes):
         choose = f"http-request set-var({_BACKEND_VARIABLE})"
-        rules += (f"{choose} str({each.backend}) if !{_IS_FOUND} {each.short_condition}" for each in routes)
+        rules += (f"{choose} str({each.backend}) if !{_IS_FOUND} {each.condition}" for each in routes)
         return (*rules, _REDIRECT_RULE, _USE_BACKEND_RULE)
     for route in routes:
-        rules.append(f"use_backend {route.backend} if {route.short_condition}".removesuffix(" if "))
+        rules.append(f"use_backend {route.backend} if {route.condition}".removesuffix(" if "))
     return tuple(rules)
 
 
@@ -455,8 +446,8 @@ def _host_key_expression(host: str) -> str:
     return rf"{exact},regsub(':.*(([.][^.]*){{{host.count('.')}}})\$',':{ALL}\\1')"
 
 
-def _condition(pattern: _Pattern, request_path: str) -> str:
-    """Return HAProxy's condition for `pattern`; `request_path` is the expression for the normalized path."""
+def _condition(pattern: _Pattern) -> str:
+    """Return HAProxy's condition for `pattern`."""
     host, path = pattern
     parts = []
     if host != ALL:
@@ -465,5 +456,5 @@ def _condition(pattern: _Pattern, request_path: str) -> str:
     if path:
         # The request path is decoded, so the pattern has bytes (\xC3) where the route has escapes (%C3).
         decoded = re.sub("%(?!00|25|2F)", r"\\x", path)
-        parts.append(f"{{ {request_path} -m beg {decoded}/ }}")
+        parts.append(f"{{ var({PATH_VARIABLE}) -m beg {decoded}/ }}")
     return " ".join(parts)

@@ -5,6 +5,7 @@ that it takes effect are derived. The field's docstring is its row in the manual
 """
 
 from collections.abc import Callable, Mapping
+from functools import cache
 from typing import Any
 
 from msgspec import Struct
@@ -16,7 +17,6 @@ class Key(Setting, frozen=True):
     """The declaration of a field. It needs no `help`, because it has no flag."""
 
     help: str = ""
-    warns_on_typo: bool = True
     check: Callable[[str, Any], object] | None = None  # gets the name and the value; raises ConfigError
     is_file_only: bool = False  # has no variable, because no separator could split its entries
     is_derived: bool = False  # gossip-lb computes the value, so the operator may never have set it
@@ -29,6 +29,7 @@ class Key(Setting, frozen=True):
     replaces: str = ""  # the start of a line that a take-over carries over unless this key is set
 
 
+@cache
 def keys_of(table: type[Struct]) -> Mapping[str, Key]:
     """Return the declaration of each field of `table`."""
     return {name: item.setting for name, item in settings_of(table).items() if isinstance(item.setting, Key)}

@@ -11,12 +11,10 @@ from typing import Any, NoReturn
 from gossip.errors import ConfigError
 from lb.haproxy.config.parser import BACKEND_SECTIONS, split_words
 from lb.haproxy.render.render_config import RenderConfig
-from lb.haproxy.render.routes import NO_ROUTE, has_redirects, is_url
+from lb.haproxy.render.routes import NO_ROUTE, is_url
 from lb.haproxy.render.table_key import Key, changed_keys_of, keys_of
 from lb.policy.plan import Backend, Plan, Server
 
-OLD_CHECK_INTERVAL = "500ms"
-"""The fixed interval in the templates of earlier releases, which print no `health_check_interval`."""
 _SEE_EXAMPLE = "in your template (see 'gossip-lb template' for an example)"
 _LOOKUP = ("route_lookup", "route_table")
 
@@ -52,6 +50,10 @@ class TemplateUse:
             return True
         changed = self._changed_sections[variable]
         return bool(changed) if backend is None else backend in changed
+
+    def has(self, variable: str) -> bool:
+        """Return whether the template uses `variable`, or names it in lines that are disabled."""
+        return variable in self.text or self.uses(variable)
 
     def uses_key(self, key: Key, variable: str, backend: str | None = None) -> bool:
         """Return whether the template prints the value of `key`, or the lines that gossip-lb makes of it."""
@@ -115,11 +117,17 @@ def _other_value(value: object) -> object:
 
 def check_support(config: RenderConfig, template: TemplateUse) -> None:
     """Raise `ConfigError` if `template` ignores a password, or does not even mention an essential setting."""
-    needed = _route_variables(config, template)
-    is_mentioned = all(n in template.text for n in needed) or all(n in template.text for n in _LOOKUP)
-    if not is_mentioned and not all(map(template.uses, needed)):
+    if template.uses("frontend.binds") and not template.has("frontend.rules"):
+        raise ConfigError(f"clients could forge X-Forwarded-For: use frontend.rules {_SEE_EXAMPLE}")
+    if config.routes and not all(map(template.has, _LOOKUP)):
         advice = f"use {' and '.join(_LOOKUP)} {_SEE_EXAMPLE}, or remove the routes"
         raise ConfigError(f"routes have no effect on the template: {advice}")
+    has_cookie = config.sticky_cookie or config.page_cookie
+    has_backend_cookie = any(table.sticky_cookie or table.page_cookie for table in config.backend.values())
+    if (has_cookie or has_backend_cookie) and not template.has("backend.affinity_lines"):
+        raise ConfigError(
+            f"retries would ignore a client's cookie: use backend.affinity_lines {_SEE_EXAMPLE}"
+        )
     for setting, key, variable, backend in _essential_settings(config):
         printed_by = key.printed_by or variable
         is_mentioned = printed_by in template.text or variable in template.text
@@ -133,11 +141,16 @@ def check_support(config: RenderConfig, template: TemplateUse) -> None:
 def unused_keys(config: RenderConfig, template: TemplateUse) -> list[str]:
     """Return the settings that the operator has written, and that the `template` ignores."""
     unused = []
-    if not all(map(template.uses, _route_variables(config, template))):
+    if config.routes and not all(map(template.uses, _LOOKUP)):
         unused.append("[lb.routes]")
     for setting, key, variable, backend in _essential_settings(config):
         if not template.uses_key(key, variable, backend):
             unused.append(setting)
+    for backend in config.backend:
+        settings = config.settings_of(backend)
+        has_headers = settings.health_check and settings.check_request.headers
+        if has_headers and not template.uses("backend.check_rules", backend):
+            unused.append(f"health_check_host or health_check_https in [lb.backend.{backend}]")
     names = list(config.written_keys)
     names += [name for name in ("health_check", "stats_auth") if getattr(config, name)]
     keys = keys_of(RenderConfig)
@@ -148,14 +161,6 @@ def unused_keys(config: RenderConfig, template: TemplateUse) -> list[str]:
     return list(dict.fromkeys(unused))
 
 
-def _route_variables(config: RenderConfig, template: TemplateUse) -> tuple[str, ...]:
-    """Return the variables that `template` must use for the routes to take effect."""
-    if not config.routes:
-        return ()
-    needs_lookup = has_redirects(config.routes) or template.uses("route_lookup")
-    return _LOOKUP if needs_lookup else ("config.routes",)
-
-
 def _essential_settings(config: RenderConfig) -> Iterator[tuple[str, Key, str, str | None]]:
     """Yield the name, declaration, variable and backend of each setting that a template must print."""
     general = keys_of(RenderConfig)
@@ -164,8 +169,7 @@ def _essential_settings(config: RenderConfig) -> Iterator[tuple[str, Key, str, s
     for variable in ("global_defaults", "backend.rules") if config.has_waits else ():
         yield "wait_for_server", general["wait_for_server"], variable, None
     for name, key in changed_keys_of(config).items():
-        is_old_default = (name, config.health_check_interval) == ("health_check_interval", OLD_CHECK_INTERVAL)
-        if key.is_essential and not is_old_default:
+        if key.is_essential:
             yield name, key, f"config.{name}", None
     for backend, settings in config.backend.items():
         for name, key in changed_keys_of(settings).items():

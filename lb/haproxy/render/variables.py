@@ -6,20 +6,21 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 
 from msgspec import Struct, to_builtins
 
-from lb.haproxy.backend.assemble import BackendLines, Features, assemble, format_options
+from lb.haproxy.backend.assemble import BackendLines, Features, assemble, default_server_lines
 from lb.haproxy.backend.choices import read_draft
+from lb.haproxy.backend.defaults import option_words
 from lb.haproxy.backend.modes import Mode
 from lb.haproxy.backend.tuning import Tuning, decide
 from lb.haproxy.backend.waiting import script
 from lb.haproxy.backend.waiting.plan import DEFAULTS_LINES, Waiting, frontend_rules
 from lb.haproxy.config.pages import page_arguments
-from lb.haproxy.config.parser import BLANK_DIGEST
+from lb.haproxy.config.parser import BLANK_DIGEST, Section, split_words
 from lb.haproxy.config.proxy import CheckRequest, Proxy
 from lb.haproxy.process.failed_requests import HOST_CAPTURE, HOST_SAMPLE, LOG_LINES
 from lb.haproxy.render import routes
 from lb.haproxy.render.basic_auth import auth_rules
 from lb.haproxy.render.binds import has_tls, with_ipv6
-from lb.haproxy.render.https import forwarding_rules
+from lb.haproxy.render.forwarded_headers import EarlierRules, forwarding_rules
 from lb.haproxy.render.render_config import DEFAULTS, Frontend, RenderConfig
 from lb.haproxy.render.template_use import Variables
 from lb.haproxy.render.values import acl_lines
@@ -33,6 +34,9 @@ DEFAULT_MAINTENANCE_PAGE = page_arguments(
 _OWN_LOG_LINE = re.compile(r"^\s*log\s+(?!global)|log-(format|level|separate)|option\s+(\w+log|logasap)\b")
 """Matches a line that adds a log target, or changes the level or the format of requests."""
 
+SLOW_READER_TIMEOUT = "2m"
+"""The default ``timeout client`` for HTTP. It lets an audio player keep reading at 12 kB/s."""
+
 
 class HostFacts(Struct, frozen=True):
     """What gossip-lb has found on this host for a `RenderConfig`."""
@@ -40,6 +44,8 @@ class HostFacts(Struct, frozen=True):
     ipv6_ports: frozenset[int] = frozenset()  # the ports on which ``:PORT`` can include IPv6
     pages: Mapping[str, str] = {}  # the `page_arguments` of each page, by the path of its file
     reads_log: bool = True  # whether HAProxy's output passes through gossip-lb or the image's filter
+    has_lua: bool = False  # whether HAProxy is known to be able to load the script that holds requests
+    other_sections: tuple[Section, ...] = ()  # of the other files that HAProxy loads
 
 
 class Additions(Struct, frozen=True):
@@ -47,6 +53,7 @@ class Additions(Struct, frozen=True):
 
     backends: Mapping[str, BackendLines] = {}
     waiting: Mapping[str, Waiting] = {}
+    earlier_rules: Mapping[str, EarlierRules] = {}  # by frontend
     lines_above_listener: int = 0  # where to splice in the section in which requests wait
 
 
@@ -68,20 +75,25 @@ class TemplateVariables(Struct, frozen=True):
         *names, stats_name = _frontend_names(wanted_names, backends.keys())
         uses_map = not routes.has_restricted_socket("\n".join((self.text, *config.global_lines)))
         lookup = routes.route_lookup(config.routes) if uses_map else routes.linear_lookup(config.routes)
-        frontends = [self._frontend(frontend, names.pop(0), lookup) for frontend in config.frontends]
+        frontends = [
+            self._frontend(frontend, names.pop(0), lookup, additions) for frontend in config.frontends
+        ]
         tcp_services = [{**backends[name], "frontend": names.pop(0)} for name in services]
-        defaults_lines = (*(DEFAULTS_LINES if additions.waiting else ()), *config.defaults_lines)
+        defaults_lines = (
+            *(DEFAULTS_LINES if additions.waiting and config.has_waits else ()),
+            *config.defaults_lines,
+        )
         log_lines = _log_lines(config, self.host)
         return {
             "config": {**to_builtins(config), "frontends": frontends, "defaults_lines": defaults_lines},
-            "global_defaults": tuple(_global_defaults(config)),
+            "global_defaults": tuple(_global_defaults(config, additions)),
             "discards_request_log": _discards_request_log(config),
             "log_lines": log_lines,
             "host_capture": HOST_CAPTURE if HOST_SAMPLE in "".join((*log_lines, *defaults_lines)) else "",
             "error_page": self.host.pages.get(config.error_page_503, ""),
+            "slow_reader_timeout": "" if config.is_set("timeout_client") else SLOW_READER_TIMEOUT,
             "stats_name": stats_name,
             "no_route": routes.NO_ROUTE,
-            "route_rules": routes.route_rules(config.routes),
             "route_lookup": lookup,
             "route_table": routes.route_table(config.routes) if uses_map else (),
             "backends": [backends[name] for name in backends if name not in services],
@@ -111,7 +123,7 @@ class TemplateVariables(Struct, frozen=True):
                 auth_rules=tuple(auth_rules(name, table.basic_auth, table.basic_auth_paths)),
             )
             tuning = self._tuning(proxy, wait) if proxy else Tuning()
-            lines[name] = assemble(name, proxy, tuning, features, Mode.GENERATED)
+            lines[name] = assemble(name, proxy, tuning, features)
         return lines
 
     def _tuning(self, draft: Proxy, waiting: Waiting) -> Tuning:
@@ -129,29 +141,34 @@ class TemplateVariables(Struct, frozen=True):
             "name": backend.name,
             "binds": tuple(with_ipv6(settings.tcp_listen or (), self.host.ipv6_ports)),
             "check_rules": tuple(_check_rules(settings.check_request)),
-            "tolerance": format_options(lines.tuning.tolerance),
+            "tolerance": " ".join(option_words(lines.tuning.tolerance)),
             "marks_down": lines.tuning.marks_down,
-            "affinity_lines": list(lines.options),
+            "affinity_lines": [*lines.options, *default_server_lines(*lines.tuning.checks)],
             "rules": list(lines.rules),
             "use_server": lines.old_worker_rule,
-            "has_own_use_server": any("use-server" in line for line in settings.lines),
+            "has_own_use_server": any(split_words(line)[0] == "use-server" for line in settings.lines),
             "cookie_server_rules": list(lines.cookie_server_rules),
             "servers": tuple(map(_server_variables, backend.servers)),
         }
 
-    def _frontend(self, frontend: Frontend, name: str, lookup: Sequence[str]) -> Variables:
+    def _frontend(
+        self, frontend: Frontend, name: str, lookup: Sequence[str], additions: Additions
+    ) -> Variables:
         config, binds = self.config, frontend.binds
         has_forwardfor = any(line.split()[:2] == ["option", "forwardfor"] for line in config.defaults_lines)
-        is_edge = config.https is not None
+        has_https = config.https is not None
         https = config.https if frontend == config.frontends[0] else None
         # A custom template may add TLS listeners.
-        is_plain = not (is_edge or any(map(has_tls, binds))) and self.is_built_in
+        is_plain = not (has_https or any(map(has_tls, binds))) and self.is_built_in
         rules = [
             *_proxy_protocol_rules(config.proxy_protocol_from),
             *(https.early_rules() if https else ()),
-            "# Tell the servers the client's address and scheme.",
             *forwarding_rules(
-                config.trusted_proxies, is_edge=is_edge, has_forwardfor=has_forwardfor, is_plain=is_plain
+                config.trusted_proxies,
+                additions.earlier_rules.get(name, EarlierRules()),
+                has_https=has_https,
+                has_forwardfor=has_forwardfor,
+                is_plain=is_plain,
             ),
             *frontend_rules(config.longest_wait, config.timeout_client),
         ]
@@ -175,7 +192,7 @@ def _server_variables(server: Server) -> Variables:
     return {"name": server.name, "address": server.address, "id": server.id, "weight": server.weight}
 
 
-def _global_defaults(config: RenderConfig) -> Iterator[str]:
+def _global_defaults(config: RenderConfig, additions: Additions) -> Iterator[str]:
     """Yield the lines of ``global`` that depend on other settings. The operator's lines follow them."""
     keywords = {line.split()[0] for line in config.global_lines}
     if keywords.isdisjoint(("maxconn", "ulimit-n", "fd-hard-limit")):
@@ -186,7 +203,7 @@ def _global_defaults(config: RenderConfig) -> Iterator[str]:
         yield "ssl-default-bind-ciphers ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES"
     if config.is_set("close_spread_time"):
         yield f"close-spread-time {config.close_spread_time}"
-    if config.has_waits:
+    if additions.waiting:
         yield from script.global_lines(config.directory, keywords)
 
 

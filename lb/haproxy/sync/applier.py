@@ -72,7 +72,7 @@ from lb.system.offload import offload
 
 __all__ = ["ApplierSettings", "ConfigApplier", "DesiredConfig", "RenderError"]
 
-log = logging.getLogger("lb.deploy.deployer")  # keeps the logger name of earlier releases
+log = logging.getLogger("lb")
 
 MAX_REASON_LENGTH = 500
 _NEW_CERTIFICATES = "certificate files changed"
@@ -159,6 +159,11 @@ class ConfigApplier:
         return self._target.running.known.good
 
     @property
+    def edit_undone_at(self) -> float | None:
+        """When a manual edit of haproxy.cfg was last undone, on Trio's clock."""
+        return self._target.changes.undone_at
+
+    @property
     def rejected(self) -> RejectedConfig | None:
         """The last rejected configuration. It is reset to None once HAProxy runs the desired one."""
         return self._state.rejected
@@ -186,6 +191,8 @@ class ConfigApplier:
         """Record why the operator's edit does not work. None means that no rejected edit is left."""
         problem = f"the file was edited, and haproxy refuses it: {error}" if error else ""
         self._edit_status = self._edit_status.followed_by(Blocker.REJECTED_EDIT, problem, trio.current_time())
+        if error:
+            self._wake.set()  # new servers may be waiting for a reload that cannot happen now
 
     def reconfigure(self, settings: ApplierSettings) -> None:
         """Use other settings from now on."""
@@ -290,7 +297,11 @@ class ConfigApplier:
         this_round = _Round(desired, trio.current_time())
         self._state = replace(self._state, updates=0)
         while True:
-            observed = await self._target.observe(desired.config, self._settings, is_full=is_full)
+            has_rejection = self.rejected is not None or bool(self._edit_status.problem)
+            can_reload = not has_rejection and self._round_status.blocker is not Blocker.UNREACHABLE
+            observed = await self._target.observe(
+                desired.config, self._settings, is_full=is_full, can_reload=can_reload
+            )
             action = next_action(desired.content, observed, self._state, self._settings)
             if (delay := await self._execute(action, observed, this_round)) is not None:
                 return delay
@@ -543,7 +554,8 @@ class ConfigApplier:
             self._requested_rollback = None
         extra = {"event": "lb.refused", "reason": reason, "digest": desired.config.digest}
         log.error("configuration rejected", extra={**extra, "retry_in": Seconds(delay), "attempt": attempts})
-        return min(delay, self._settings.reconcile_interval)
+        # The next round adds the servers that have waited for the reload. Only a later one tries again.
+        return min(delay, TIMEOUT_RETRY_DELAY)
 
 
 def _backoff_after(cause: Exception, settings: ApplierSettings) -> Backoff:

@@ -23,7 +23,7 @@ from lb.haproxy.files.edit_backup import RUNTIME, back_up_edit
 from lb.haproxy.files.origin import FileOnDisk
 from lb.state_files.directory import SwapError
 
-log = logging.getLogger("lb.deploy.custody")  # the released name
+log = logging.getLogger("lb")
 
 TOOL_SUSPECTED_AFTER = 2
 """How often the managed blocks must disappear before the log blames a configuration management tool."""
@@ -83,7 +83,9 @@ class ChangeDetector:
 
     def __init__(self, file: ConfigFile, mode: FileMode) -> None:
         self.expected: bytes | None = None  # what haproxy.cfg should contain; None until it is inspected
+        self.undone_at: float | None = None  # when a manual edit was last undone, on Trio's clock
         self._file = file
+        self._was_edited = False
         self._saved: tuple[bytes | None, ...] = ()  # edited contents that may be replaced without loss
         self._last_change: ExternalChange | None = None
         self._logged_difference = ""
@@ -145,6 +147,8 @@ class ChangeDetector:
 
     def forget_changes(self) -> None:
         """Forget the manual edits, because they have been undone."""
+        if self._was_edited:
+            self.undone_at, self._was_edited = trio.current_time(), False
         self._last_change, self._logged_difference, self._saved = None, "", ()
 
     def _inspect_file(self, desired: bytes) -> tuple[bytes | None, ExternalChange | None]:
@@ -161,7 +165,7 @@ class ChangeDetector:
                 self._note_removed_blocks()  # adding them again loses no line, so no copy is saved
             else:
                 back_up_edit(self._file, self.expected, content)
-            self._saved = (content,)
+            self._saved, self._was_edited = (content,), kind is ChangeKind.EDITED
         return content, ExternalChange(kind)
 
     def _note_removed_blocks(self) -> None:

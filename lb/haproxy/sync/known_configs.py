@@ -8,7 +8,7 @@ from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.files.config_file import ConfigFile
 from lb.state_files.directory import SwapError
 
-log = logging.getLogger("lb.deploy.deployer")  # users may filter their logs by this name
+log = logging.getLogger("lb")
 
 MAX_RECENT = 4
 """Recent versions of haproxy.cfg that are remembered. Another process may have reloaded HAProxy with any."""

@@ -9,7 +9,7 @@ from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.sync.worker_record import WorkerRecord, read_record, write_record
 from lb.state_files.directory import SwapError
 
-log = logging.getLogger("lb.deploy.custody")  # the released name
+log = logging.getLogger("lb")
 
 
 class WorkerRecordStore:

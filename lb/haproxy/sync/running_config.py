@@ -48,6 +48,8 @@ class MismatchKind(Enum):
     BROKEN = auto()  # an update without a reload has failed halfway
     UNTRUSTED = auto()  # the digest matches, but another process may have loaded an edited copy
     SERVERS = auto()  # the worker did run the configuration, and its servers have been changed since
+    # The caller reports this kind if the worker matches otherwise.
+    KEPT_SERVERS = auto()  # it has removed servers that only a reload can delete, and that must not stay
     # The caller reports these kinds if `read_table` fails.
     NO_RESPONSE = auto()  # the worker is absent or hung
     SLOW_RESPONSE = auto()  # the worker is alive, but too slow for a comparison
@@ -141,7 +143,7 @@ class RunningConfig:
             if await self.trust.establish(config.content, table.worker):
                 self.known.remember(config)
                 return WorkerConfig(config, is_trusted=True)
-        estimate = await self._estimate(table.worker, matches)
+        estimate = await self._estimate(table, matches)
         return None if estimate is None else WorkerConfig(estimate, is_trusted=False)
 
     def note_update(self, worker: WorkerIdentity, reached: WorkerConfig) -> None:
@@ -151,22 +153,30 @@ class RunningConfig:
         else:
             self._estimates = {worker: reached.config}
 
-    async def _estimate(self, worker: WorkerIdentity, matches: list[ParsedConfig]) -> ParsedConfig | None:
-        """Return the configuration that is most like that of an untrusted `worker`, or None."""
+    async def _estimate(self, table: ServerTable, matches: list[ParsedConfig]) -> ParsedConfig | None:
+        """Return the configuration that is most like that of the untrusted worker of `table`, or None."""
+        worker = table.worker
         if matches:  # the worker may run an edited copy of any match
             self.known.remember(matches[0])
             return self._estimates.get(worker, matches[0])
         if worker in self._estimates:
             return self._estimates[worker]
         # The previous run has changed the servers of this worker, but could not save the result.
-        is_recorded = worker == (await self._store.read()).worker
-        return await self.known.read_good_file() if is_recorded else None
+        if worker == (await self._store.read()).worker:
+            return await self.known.read_good_file()
+        # It could not even record the worker. Commands change only servers, so the loaded file is close.
+        for config in await self._candidates():
+            if config.digest is not None and config.digest == table.loaded_digest(config.digest_variable):
+                return config
+        return None
 
     async def _find_by_digest(self, table: ServerTable) -> list[ParsedConfig]:
         """Return all configurations with the worker's digest. An edited copy shares its original's digest."""
+        return [config for config in await self._candidates() if _has_digest_of(table, config)]
+
+    async def _candidates(self) -> list[ParsedConfig]:
         saved = await self.known.read_good_file()  # after a restart, no recent configuration is known
-        candidates = (*self.known.recent, saved)
-        return [config for config in candidates if config is not None and _has_digest_of(table, config)]
+        return [config for config in (*self.known.recent, saved) if config is not None]
 
 
 def _has_digest_of(table: ServerTable, config: ParsedConfig) -> bool:

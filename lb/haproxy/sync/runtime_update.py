@@ -43,7 +43,7 @@ from lb.haproxy.sync.runtime_or_reload import find_change, with_servers_of
 from lb.policy.view import ServerName, WorkerIdentity
 from lb.system.offload import offload
 
-log = logging.getLogger("lb.deploy.runtime_path")  # the released name
+log = logging.getLogger("lb")
 
 
 class Mode(StrEnum):
@@ -72,14 +72,20 @@ class RuntimeUpdater:
         self._admin_states = admin_states
         self._kept: Mapping[ServerName, ServerLine] = {}  # the last lines of `WantedStates.kept`
 
-    async def plan(self, desired: ParsedConfig, table: ServerTable) -> ServerUpdate | None:
-        """Return the update that brings the worker closest to `desired`, or None if commands cannot help."""
+    async def plan(
+        self, desired: ParsedConfig, table: ServerTable, *, can_reload: bool = True
+    ) -> ServerUpdate | None:
+        """Return the update that brings the worker closest to `desired`, or None if commands cannot help.
+
+        `can_reload` is False while attempts to load a new haproxy.cfg fail.
+        """
         running = await self._running.track_config(table)
         if running is None:
             return None
         self._remember_kept_lines(running.config)
         size = max(len(desired.servers), len(table.addresses))
-        return await offload(size, _closest_update, desired, table, running, self._kept)
+        targets = _targets(desired, running.config, table.version, can_reload=can_reload)
+        return await offload(size, _closest_update, desired, targets, table, running, self._kept)
 
     def _remember_kept_lines(self, running: ParsedConfig) -> None:
         """Keep the lines of removed servers that stay in the worker, because such a server may return."""
@@ -161,12 +167,16 @@ class RuntimeUpdater:
 
 
 def _closest_update(
-    desired: ParsedConfig, table: ServerTable, worker: WorkerConfig, kept: Mapping[ServerName, ServerLine]
+    desired: ParsedConfig,
+    targets: Iterator[ParsedConfig],
+    table: ServerTable,
+    worker: WorkerConfig,
+    kept: Mapping[ServerName, ServerLine],
 ) -> ServerUpdate | None:
-    """Return the update to the first of the targets that commands can reach, or None."""
+    """Return the update to the first of the `targets` that commands can reach, or None."""
     running, is_trusted = worker
     try:
-        for target in _targets(desired, running, table.version):
+        for target in targets:
             change = find_change(
                 running, target, table.addresses, table.version, is_certain=is_trusted, kept=kept
             )
@@ -188,7 +198,9 @@ def _is_same(config: ParsedConfig, running: ParsedConfig, *, is_desired: bool) -
     return not is_desired and config.content == renew_digest(running.content)
 
 
-def _targets(desired: ParsedConfig, running: ParsedConfig, version: Version) -> Iterator[ParsedConfig]:
+def _targets(
+    desired: ParsedConfig, running: ParsedConfig, version: Version, *, can_reload: bool
+) -> Iterator[ParsedConfig]:
     """Yield the possible targets, best first. The second target is slow to build."""
     yield desired
-    yield with_servers_of(desired, running, version)
+    yield with_servers_of(desired, running, version, can_reload=can_reload)

@@ -6,6 +6,7 @@ import trio
 
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError, TimedOutError
+from lb.haproxy.api.deletion import reload_reason
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.files.config_file import ConfigFile
@@ -44,17 +45,24 @@ class SyncTarget:
         self.haproxy = haproxy
         self.changes = ChangeDetector(file, mode)
         self.running = RunningConfig(file, haproxy, store)
+        haproxy.runtime.config = lambda: self.running.known.good
         self.certificates = CertificateFiles(file, haproxy)
         self.admin_states = AdminStates(haproxy, store, review)
         self.updater = RuntimeUpdater(haproxy, self.running, self.admin_states)
         self.renewer = Renewer(haproxy, self.running, self.certificates, find_renewal)
 
     async def observe(
-        self, desired: ParsedConfig, settings: ApplierSettings, *, is_full: bool = True
+        self,
+        desired: ParsedConfig,
+        settings: ApplierSettings,
+        *,
+        is_full: bool = True,
+        can_reload: bool = True,
     ) -> Observation:
         """Read haproxy.cfg, query the worker, and compare both with `desired`.
 
-        Without `is_full`, servers that another process has changed may go unnoticed.
+        Without `is_full`, servers that another process has changed may go unnoticed. `RuntimeUpdater.plan`
+        explains `can_reload`.
         """
         file, change = await self.changes.inspect_file(desired.content)
         if expected := self.changes.expected:
@@ -76,7 +84,7 @@ class SyncTarget:
             mismatch = Mismatch(MismatchKind.NO_RESPONSE, str(error))
         else:
             if mismatch is not None and settings.mode is Mode.AUTO:
-                update = await self.updater.plan(desired, table)
+                update = await self.updater.plan(desired, table, can_reload=can_reload)
             if is_written and update is not None and update.is_done:
                 renewal = await self.renewer.plan(desired, table)
             if mismatch is None and is_written:
@@ -105,6 +113,9 @@ class SyncTarget:
         mismatch = await self.running.verify(desired, table)
         if not is_full and mismatch is not None and mismatch.kind is MismatchKind.SERVERS:
             return await self._compare_worker(desired, is_full=True)  # the difference may be gone by now
+        kept = self.admin_states.undeletable.intersection(table.states).difference(desired.addresses)
+        if mismatch is None and (reason := reload_reason(kept, desired)):
+            mismatch = Mismatch(MismatchKind.KEPT_SERVERS, reason)
         return table, mismatch
 
     async def _find_server_change(
@@ -133,6 +144,7 @@ class SyncTarget:
         # The reload has its own timeout. If it were cancelled here, HAProxy would continue with it anyway.
         with trio.CancelScope(shield=True):
             must_reload |= not await self.running.trust.establish(content, await self.haproxy.identity())
+            must_reload |= reload_reason(self.admin_states.undeletable, config) is not None
             # Read before the reload, so that a renewal during the reload causes another reload.
             certificates = await self.certificates.digest(content)
             async with self.admin_states.reloading() as states:

@@ -23,7 +23,7 @@ from lb.haproxy.sync.admin_states import AdminStates
 from lb.policy.view import ServerName, Servers, WorkerIdentity
 from lb.system.offload import offload
 
-log = logging.getLogger("lb.deploy.deployer")  # the released name
+log = logging.getLogger("lb")
 
 POLL_INTERVAL = IDLE_INTERVAL
 """Seconds within which a new worker is noticed, and between two reconciliations while states are in flux."""

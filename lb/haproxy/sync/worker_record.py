@@ -21,7 +21,7 @@ from lb.policy.view import ServerName, WorkerIdentity
 from lb.state_files.directory import SwapError
 from lb.state_files.state_file import StateFile
 
-log = logging.getLogger("lb.deploy.manual_states")  # the released name
+log = logging.getLogger("lb")
 
 RECORD_NAME = ".lb.worker"
 MANUAL_NAME = ".lb.manual"

@@ -16,7 +16,8 @@ from itertools import chain, pairwise
 from msgspec import Struct
 
 from gossip.text.phrases import counted
-from lb.haproxy.backend.released_lines import DEFAULT_OPTIONS
+from lb.haproxy.backend.defaults import LINE_VALUES
+from lb.haproxy.config.line_values import line_value
 from lb.haproxy.config.parser import NOT_UTF_8, Line, Section
 from lb.haproxy.config.user_config import UserConfig, has_conditions, is_socket
 from lb.haproxy.render.render_config import STRICT_KEYWORD, STRICT_REASON, RenderConfig
@@ -35,8 +36,8 @@ _REJECTED_GLOBAL = {
     "nbproc": "master-worker mode has one worker",
 }
 _TEMPLATE_LINES = ("mode http", "load-server-state-from-file global", "option idle-close-on-response")
-_REDUNDANT = frozenset((*_TEMPLATE_LINES, *DEFAULT_OPTIONS))
-"""Lines that the template already contains."""
+_REDUNDANT = LINE_VALUES | {line_value(line.split()) for line in _TEMPLATE_LINES}
+"""The values of the lines that the template already contains."""
 _REPLACED_DEFAULTS = (
     ("retries",),
     ("option", "redispatch"),
@@ -126,7 +127,7 @@ def import_settings(content: bytes, admin_socket: str) -> ImportResult:
             continue
         for line in section.lines:
             text = line.directive
-            if text in _REDUNDANT:
+            if line_value(line.words) in _REDUNDANT:
                 continue
             result = _classify(section.keyword, line, admin_socket) or _blocked_reason(line, dropped, lines)
             if isinstance(result, str) and result:

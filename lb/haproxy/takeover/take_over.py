@@ -21,7 +21,7 @@ from lb.haproxy.takeover.import_settings import SETTINGS, Carried, ImportResult,
 from lb.state_files.directory import Directory, SwapError
 from lb.state_files.state_file import StateFile
 
-log = logging.getLogger("lb.deploy.take_over")
+log = logging.getLogger("lb")
 
 CARRIED_NAME = ".lb.carried"
 BACKUP = "bak"

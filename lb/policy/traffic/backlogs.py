@@ -18,32 +18,25 @@ from statistics import median_low
 from msgspec.structs import replace
 
 from gossip.drain.comparison import Attempts
+from gossip.drain.thresholds import (
+    BACKLOG_TIME,
+    BACKLOG_WARM_UP_TIME,
+    EARLY_SIZE,
+    MAX_WARM_UP_WAIT,
+    MIN_BACKLOG,
+    MIN_LATENESS,
+    MIN_LATER_GROWTH,
+    MIN_WARM_UP,
+    PILE_UP_FACTOR,
+    PROBATION_BACKLOG_TIME,
+)
 from lb.policy.traffic.inputs import Affinity, BackendRules
 from lb.policy.traffic.queues import MIN_WAITING
-from lb.policy.traffic.roster import Backend
-from lb.policy.traffic.states import Change, Evidence, Pile, ServerRecord, State, Tally
-
-PILE_UP_FACTOR = 4
-"""A server must have this many times the waiting requests of its peers, as long polls wait on all."""
-BACKLOG_TIME, PROBATION_BACKLOG_TIME = 2.5, 1.0
-"""Seconds' worth of requests. A very slow server needs many times as long to work them off."""
-MIN_LATER_GROWTH = 1.25
-"""The factor by which a pile must grow although the server responds."""
-EARLY_SIZE = 0.2
-"""Up to this share of a backlog, responses may belong to requests from before the server became slow."""
-MIN_BACKLOG = 8
-"""Fewer requests can pile up by chance."""
-MIN_LATENESS = 0.5
-"""Seconds of unusual delay at a server's latest response, from which that response counts as late."""
-NEW_SERVER_TIME = 30.0
-"""Seconds in rotation for which a new process may be slow because it warms up."""
-MAX_WARM_UP_WAIT = 25.0
-"""Seconds that a new server may need for its waiting requests. Many clients give up after 30 s."""
-MIN_WARM_UP = 3.0
-"""Seconds after which the responses of a new server show its speed."""
+from lb.policy.traffic.roster import BackendRecord
+from lb.policy.traffic.states import FaultEvidence, Pile, ServerRecord, State, Tally, Trigger
 
 
-def piled_up(backend: Backend, candidates: Sequence[ServerRecord]) -> set[ServerRecord]:
+def piled_up(backend: BackendRecord, candidates: Sequence[ServerRecord]) -> set[ServerRecord]:
     """Return those serving `candidates` that have far more waiting requests than most servers."""
     if not candidates:
         return set()
@@ -51,7 +44,7 @@ def piled_up(backend: Backend, candidates: Sequence[ServerRecord]) -> set[Server
     return {each for each in candidates if each.waiting > PILE_UP_FACTOR * per_weight * each.view.weight}
 
 
-def update_piles(backend: Backend, now: float) -> None:
+def update_piles(backend: BackendRecord, now: float) -> None:
     """Add the latest poll to the piles of the servers of `backend`."""
     queued = [each for each in backend.records if each.queue or each.history.pile]
     standing_out = piled_up(
@@ -67,7 +60,7 @@ def update_piles(backend: Backend, now: float) -> None:
             record.history.pile = _grown(pile, record, backend, now)
 
 
-def _grown(pile: Pile, record: ServerRecord, backend: Backend, now: float) -> Pile:
+def _grown(pile: Pile, record: ServerRecord, backend: BackendRecord, now: float) -> Pile:
     tally = pile.tally.plus(record.latest, backend.latest - record.latest)
     pile = replace(pile, tally=tally, highest=max(pile.highest, record.waiting))
     if not record.has_served:
@@ -86,7 +79,7 @@ def _size(pile: Pile, record: ServerRecord, now: float) -> float:
     return seconds_behind / (PROBATION_BACKLOG_TIME if record.state is State.PROBATION else BACKLOG_TIME)
 
 
-def find_backlog(record: ServerRecord, now: float) -> Evidence | None:
+def find_backlog(record: ServerRecord, now: float) -> FaultEvidence | None:
     """Return the evidence of a backlog, in which the requests that have piled up count as failed."""
     pile = record.history.pile
     if pile is None or pile.at_response is None:
@@ -100,7 +93,7 @@ def find_backlog(record: ServerRecord, now: float) -> Evidence | None:
         return None
     has_working_peers = tally.peers.total - tally.peers.failed >= MIN_BACKLOG
     own = tally.own + Attempts(growth, growth)
-    return Evidence(Change.FALLS_BEHIND, tally.since, own, tally.peers) if has_working_peers else None
+    return FaultEvidence(Trigger.FALLS_BEHIND, tally.since, own, tally.peers) if has_working_peers else None
 
 
 def _may_gather(rules: BackendRules) -> bool:
@@ -113,7 +106,7 @@ def _responds_late(record: ServerRecord) -> bool:
 
 def _may_be_warming_up(record: ServerRecord, pile: Pile, now: float) -> bool:
     """Return whether the server is new, and can still respond in time at its speed so far."""
-    is_new = record.started_at is not None and now < record.started_at + NEW_SERVER_TIME
+    is_new = record.started_at is not None and now < record.started_at + BACKLOG_WARM_UP_TIME
     if not is_new or record.state is not State.SERVING:
         return False
     seconds = now - pile.tally.since

@@ -28,7 +28,7 @@ from dataclasses import dataclass
 from math import inf
 
 from lb.policy.traffic.queues import MIN_WAITING
-from lb.policy.traffic.roster import Backend
+from lb.policy.traffic.roster import BackendRecord
 from lb.policy.traffic.states import ServerRecord
 from lb.policy.view import CheckState, ServerName, ServerView
 
@@ -67,7 +67,7 @@ class BusyServers:
     def __init__(self) -> None:
         self._episodes: dict[str, _Episode] = {}
 
-    def to_keep_up(self, backend: Backend, now: float, *, requests_wait: bool) -> list[ServerName]:
+    def to_keep_up(self, backend: BackendRecord, now: float, *, requests_wait: bool) -> list[ServerName]:
         """Take a poll of `backend`, and return the servers to mark UP now."""
         busy = [each for each in backend.troubled if _may_recover(each, now)]
         if requests_wait:
@@ -82,7 +82,7 @@ class BusyServers:
             return [each.name for each in busy if each.view.is_usable and each.view.check.is_changing]
         return [each.name for each in busy if each.view.is_down]
 
-    def _update_episode(self, backend: Backend, now: float) -> _Episode:
+    def _update_episode(self, backend: BackendRecord, now: float) -> _Episode:
         waiting = sum(each.waiting for each in backend.records)
         episode = self._episodes.get(backend.name)
         if episode is None or now >= episode.until:

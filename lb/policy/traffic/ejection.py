@@ -5,6 +5,9 @@ fast errors shed load that its peers may be unable to carry. The server therefor
 queue on the peers, or the peers fail in its place. The experiment is repeated after `SPARE_BACKOFF`, once the
 queues have emptied. An ejection that helps ends after `BACKOFF`, to see whether the server works again.
 
+With `Eject.DEAD`, the default, only a server that serves nothing is ejected. The backend then loses no useful
+capacity. Without a server that still works in part, clients that retry can keep the peers overloaded.
+
 `lb.policy.traffic.evidence` finds the failing servers, and `lb.policy.traffic.backlogs` the slow servers.
 `Kept` lists the reasons not to eject such a server.
 """
@@ -14,14 +17,21 @@ from functools import cached_property
 from math import inf
 from operator import attrgetter
 
+from gossip.drain.thresholds import (
+    EJECTION_CONFIDENCE,
+    MAX_PEER_FAILURES,
+    MIN_PEER_RESPONSES,
+    SILENCE_TIME,
+    WARM_UP_TIME,
+)
 from gossip.system.backoff import Backoff
 from lb.policy.snapshot import PolicySnapshot
 from lb.policy.traffic.backlogs import find_backlog, is_catching_up
-from lb.policy.traffic.evidence import SILENCE_TIME, WARM_UP_TIME, find_evidence, update_tallies
-from lb.policy.traffic.findings import Kept
-from lb.policy.traffic.inputs import Affinity
-from lb.policy.traffic.roster import Backend
-from lb.policy.traffic.states import Change, Event, Evidence, Experiment, ServerRecord, State
+from lb.policy.traffic.evidence import find_evidence, update_tallies
+from lb.policy.traffic.inputs import Affinity, Eject
+from lb.policy.traffic.report import Kept
+from lb.policy.traffic.roster import BackendRecord
+from lb.policy.traffic.states import Event, Experiment, FaultEvidence, ServerRecord, State, Trigger
 from lb.policy.view import ServerName
 
 BACKOFF = Backoff(10.0, 60.0)
@@ -38,8 +48,6 @@ IGNORED_PEERS = 0.1
 """This share of the peers may have any delay. In a large backend, some server always pauses."""
 MAX_EXTRA_FAILURES = 5
 """An ejection ends when the peers have failed this many requests more than `Experiment.tolerated` allows."""
-MIN_PEER_RESPONSES = 20
-"""With affinity, the average peer must have served this many requests since the server's last success."""
 WARM_RESPONSES = 10
 """A server is warm once it has served this many requests at times when it was not failing."""
 BACKLOG_REST = 0.25
@@ -47,25 +55,29 @@ BACKLOG_REST = 0.25
 MIN_WARMING = 0.1
 """A warm-up is repeated if it has lowered the failure rate by this much."""
 
-_SPARED_FOR = {Change.WARM_UP: Kept.WARMING_UP, Change.SHARED: Kept.NO_GAIN, Change.OVERLOAD: Kept.OVERLOAD}
+_SPARED_FOR = {
+    Trigger.WARM_UP: Kept.WARMING_UP,
+    Trigger.SHARED: Kept.NO_GAIN,
+    Trigger.OVERLOAD: Kept.OVERLOAD,
+}
 
 
 class EjectionRound:
     """The decisions about one backend after one poll. `kept` has the failing servers that stay in use."""
 
-    def __init__(self, backend: Backend, decisions: PolicySnapshot, now: float) -> None:
+    def __init__(self, backend: BackendRecord, decisions: PolicySnapshot, now: float) -> None:
         self.kept: dict[ServerName, Kept] = {}
         self._backend = backend
         self._decisions = decisions
         self._now = now
         self._ejected = {each: each.experiment for each in backend.troubled if each.experiment}
-        self._failing: dict[ServerRecord, Evidence] = {}
-        self._behind: dict[ServerRecord, Evidence] = {}  # the failing servers that have a backlog
+        self._failing: dict[ServerRecord, FaultEvidence] = {}
+        self._behind: dict[ServerRecord, FaultEvidence] = {}  # the failing servers that have a backlog
 
     @property
     def backlogs(self) -> dict[ServerName, int]:
         """The waiting requests of each server that has a backlog, or is ejected for a backlog."""
-        ejected = (each for each in self._ejected if each.change is Change.FALLS_BEHIND)
+        ejected = (each for each in self._ejected if each.change is Trigger.FALLS_BEHIND)
         return {each.name: each.waiting for each in (*self._behind, *ejected)}
 
     def run(self) -> Iterator[Event]:
@@ -99,17 +111,14 @@ class EjectionRound:
             record.history.ejections = 0
             if record.history.failures is None:
                 record.history.setbacks = 0
-            return record.apply(Change.EXPIRES, self._now)
-        if record.change is Change.WARM_UP:
+            return record.apply(Trigger.EXPIRES, self._now)
+        if record.change is Trigger.WARM_UP:
             record.history.drop_tallies()
-        return record.apply(Change.EXPIRES, self._now, PROBATION_TIME)
+        return record.apply(Trigger.EXPIRES, self._now, PROBATION_TIME)
 
-    def _reason_to_keep(self, record: ServerRecord, evidence: Evidence) -> Kept | None:
-        rules = self._backend.rules
-        if record.planned is None or not rules.may_eject:
-            return Kept.OFF
-        if rules.affinity is not Affinity.NONE and not self._serves_nothing(record, evidence):
-            return Kept.AFFINITY
+    def _reason_to_keep(self, record: ServerRecord, evidence: FaultEvidence) -> Kept | None:
+        if reason := self._reason_in_rules(record, evidence):
+            return reason
         if record.state is State.SPARED:
             return _SPARED_FOR[record.change]
         if self._is_needed(evidence):
@@ -118,19 +127,36 @@ class EjectionRound:
             return Kept.LIMIT
         return None if self._peers_have_room(evidence) else Kept.OVERLOAD
 
-    def _is_needed(self, evidence: Evidence) -> bool:
+    def _reason_in_rules(self, record: ServerRecord, evidence: FaultEvidence) -> Kept | None:
+        """Return why the backend's configuration does not allow an ejection for `evidence`."""
+        rules = self._backend.rules
+        if record.planned is None or rules.eject is Eject.NEVER:
+            return Kept.OFF
+        if rules.affinity is not Affinity.NONE and not self._serves_nothing(record, evidence):
+            return Kept.AFFINITY
+        return self._reason_by_default(record, evidence) if rules.eject is Eject.DEAD else None
+
+    def _reason_by_default(self, record: ServerRecord, evidence: FaultEvidence) -> Kept | None:
+        """Return why `Eject.DEAD` does not allow an ejection that `Eject.FAILING` would allow."""
+        if self._backend.rules.affinity is Affinity.HASH:
+            return Kept.AFFINITY  # one client's errors could move the clients of all servers
+        if not self._serves_nothing(record, evidence):
+            return Kept.CONFIRMING if _has_stopped_serving(record) else Kept.PARTIAL
+        return Kept.NO_EVIDENCE if evidence.peers.failure_rate > MAX_PEER_FAILURES else None
+
+    def _is_needed(self, evidence: FaultEvidence) -> bool:
         """Return whether too little of the backend would remain after another ejection."""
         if len(self._serving) - 1 < max(len(self._ejected) + 1, self._decisions.min_servers):
             return True
         # In an overloaded backend, small canaries may be the only servers without a backlog.
-        return evidence.change is Change.FALLS_BEHIND and self._is_most_weight_behind
+        return evidence.change is Trigger.FALLS_BEHIND and self._is_most_weight_behind
 
     @cached_property
     def _is_most_weight_behind(self) -> bool:
         others = (each for each in self._serving if each not in self._behind)
         return _weight(self._behind) > _weight(others)
 
-    def _peers_have_room(self, evidence: Evidence) -> bool:
+    def _peers_have_room(self, evidence: FaultEvidence) -> bool:
         """Return whether the peers have had no queues for long enough to risk an ejection."""
         if self._backend.rules.affinity is Affinity.NONE:
             calm_time = CALM_TIME * (1 - evidence.own.failure_rate)
@@ -138,12 +164,12 @@ class EjectionRound:
             calm_time = CALM_TIME  # sessions that have moved stay on the peers after the ejection
         return self._now > self._worst_of_peers(attrgetter("queued_at")) + calm_time
 
-    def _serves_nothing(self, record: ServerRecord, evidence: Evidence) -> bool:
+    def _serves_nothing(self, record: ServerRecord, evidence: FaultEvidence) -> bool:
         """Return whether all clients of the server fail, and not only one that sends many requests."""
-        if record.queue and record.queue.served_excess > SILENCE_TIME:
-            return False  # its own clients have overloaded it, and would overload the next server
+        if _is_overloaded(record):
+            return False
         if (
-            evidence.change is Change.SERVES_NOTHING
+            evidence.change is Trigger.SERVES_NOTHING
             or record.history.served == record.history.served_at_ejection
         ):
             return True
@@ -152,7 +178,7 @@ class EjectionRound:
             return False
         return tally.peers.total - tally.peers.failed >= MIN_PEER_RESPONSES * (len(self._serving) - 1)
 
-    def _begin(self, record: ServerRecord, evidence: Evidence) -> Event:
+    def _begin(self, record: ServerRecord, evidence: FaultEvidence) -> Event:
         history = record.history
         history.drop_tallies()
         history.ejections += 1
@@ -162,14 +188,14 @@ class EjectionRound:
         self._serving.remove(record)
         return event
 
-    def _reason_to_end(self, record: ServerRecord, experiment: Experiment) -> Change | None:
+    def _reason_to_end(self, record: ServerRecord, experiment: Experiment) -> Trigger | None:
         experiment.count(self._backend.latest)
-        was_silent = experiment.evidence.change is Change.SERVES_NOTHING
+        was_silent = experiment.evidence.change is Trigger.SERVES_NOTHING
         rules = (
-            (not self._backend.rules.may_eject, Change.SUPERSEDED),
-            (len(self._serving) < self._decisions.min_servers, Change.NEEDED),
-            (experiment.extra_failures > MAX_EXTRA_FAILURES, Change.SHARED),
-            (self._peer_delay > MAX_DELAY, Change.OVERLOAD),
+            (self._backend.rules.eject is Eject.NEVER, Trigger.SUPERSEDED),
+            (len(self._serving) < self._decisions.min_servers, Trigger.NEEDED),
+            (experiment.extra_failures > MAX_EXTRA_FAILURES, Trigger.SHARED),
+            (self._peer_delay > MAX_DELAY, Trigger.OVERLOAD),
         )
         for applies, change in rules:
             if applies:
@@ -177,12 +203,12 @@ class EjectionRound:
         if _is_working_off(record, experiment.evidence) and self._now < experiment.began + BACKOFF.maximum:
             return None
         if was_silent and record.has_served:
-            return Change.RESPONDS
+            return Trigger.RESPONDS
         if self._now < record.until:
             return None
-        return Change.WARM_UP if _may_be_cold(record, experiment.evidence) else Change.RETRY
+        return Trigger.WARM_UP if _may_be_cold(record, experiment.evidence) else Trigger.RETRY
 
-    def _end(self, record: ServerRecord, experiment: Experiment, change: Change) -> Event:
+    def _end(self, record: ServerRecord, experiment: Experiment, change: Trigger) -> Event:
         history, duration = record.history, PROBATION_TIME
         history.overdue = record.waiting
         del self._ejected[record]
@@ -190,14 +216,14 @@ class EjectionRound:
         if self._now >= experiment.began + BACKOFF.initial:
             history.setbacks = 0  # the peers have carried the load, at least until a burst
         match change:
-            case Change.SUPERSEDED:
+            case Trigger.SUPERSEDED:
                 return record.apply(change, self._now)
-            case Change.SHARED | Change.OVERLOAD:
+            case Trigger.SHARED | Trigger.OVERLOAD:
                 history.setbacks += 1
                 duration = SPARE_BACKOFF.delay(history.setbacks)
-            case Change.RESPONDS:
+            case Trigger.RESPONDS:
                 history.longest_silence, duration = self._now - experiment.evidence.since, SLOW_TIME
-            case Change.WARM_UP:
+            case Trigger.WARM_UP:
                 history.cold_rate, duration = experiment.evidence.own.failure_rate, WARM_UP_TIME
         return record.apply(change, self._now, duration)
 
@@ -226,16 +252,31 @@ class EjectionRound:
         return values[int(IGNORED_PEERS * len(values))] if values else -inf
 
 
-def _fault_continues(record: ServerRecord, evidence: Evidence) -> bool:
+def _is_overloaded(record: ServerRecord) -> bool:
+    """Return whether the server's own clients have overloaded it. They would overload the next server too."""
+    return record.queue is not None and record.queue.served_excess > SILENCE_TIME
+
+
+def _has_stopped_serving(record: ServerRecord) -> bool:
+    """Return whether the server fails attempt after attempt, so that it may soon count as serving nothing."""
+    tally = record.history.only_failures
+    return (
+        tally is not None
+        and tally.own.failed >= EJECTION_CONFIDENCE.min_failed
+        and not _is_overloaded(record)
+    )
+
+
+def _fault_continues(record: ServerRecord, evidence: FaultEvidence) -> bool:
     """Return whether the latest poll has added to the `evidence`."""
-    if evidence.change is Change.FALLS_BEHIND:
+    if evidence.change is Trigger.FALLS_BEHIND:
         return not is_catching_up(record)
-    return record.latest.failed > 0 or evidence.change is Change.SERVES_NOTHING
+    return record.latest.failed > 0 or evidence.change is Trigger.SERVES_NOTHING
 
 
-def _is_working_off(record: ServerRecord, evidence: Evidence) -> bool:
+def _is_working_off(record: ServerRecord, evidence: FaultEvidence) -> bool:
     """Return whether an ejected server responds, but new requests would still queue behind its backlog."""
-    if evidence.change is Change.FAILS or record.history.served == record.history.served_at_ejection:
+    if evidence.change is Trigger.FAILS or record.history.served == record.history.served_at_ejection:
         return False
     return record.waiting > BACKLOG_REST * evidence.own.failed
 
@@ -248,12 +289,12 @@ def _count_hosts(records: list[ServerRecord]) -> int:
     return len({each.planned.member for each in records if each.planned})
 
 
-def _may_be_cold(record: ServerRecord, evidence: Evidence) -> bool:
+def _may_be_cold(record: ServerRecord, evidence: FaultEvidence) -> bool:
     """Return whether a server that has failed from its start may only need requests, as to fill a cache."""
     history = record.history
     if history.served - history.served_while_failing >= WARM_RESPONSES:
         return False
     is_untried = history.has_joined and not history.served
-    if evidence.change is not Change.FAILS or not (is_untried or history.served_while_failing):
+    if evidence.change is not Trigger.FAILS or not (is_untried or history.served_while_failing):
         return False
     return evidence.own.failure_rate <= history.cold_rate - MIN_WARMING

@@ -9,24 +9,22 @@ An application that hangs fails no attempt until a timeout expires. A second tal
 server has requests and serves none. If they pile up only on that server, they count as failed.
 """
 
-from gossip.drain.comparison import DEFAULT_CONFIDENCE, Attempts, Confidence, is_clearly_worse
+from gossip.drain.comparison import Attempts, is_clearly_worse
+from gossip.drain.thresholds import (
+    DEFAULT_CONFIDENCE,
+    EJECTION_CONFIDENCE,
+    MIN_FAILING_TIME,
+    MIN_TALLY_EXCESS,
+    PROBATION_SILENCE_TIME,
+    SILENCE_TIME,
+    WARM_UP_TIME,
+)
 from lb.policy.traffic.backlogs import piled_up
-from lb.policy.traffic.roster import Backend
-from lb.policy.traffic.states import Change, Evidence, ServerRecord, State, Tally
-
-CONFIDENCE = Confidence(1e-8, 5)
-"""For the first ejection. Every server is judged five times a second, all day."""
-MIN_EXCESS = 0.05
-"""A tally is dropped unless the server's failure rate exceeds that of its peers by this much."""
-MIN_FAILING_TIME = 0.5
-"""Seconds for which the failures must go on. A worker that crashes fails its requests all at once."""
-SILENCE_TIME, PROBATION_SILENCE_TIME = 5.0, 1.0
-"""Seconds without a good response after which the waiting requests may count as failed."""
-WARM_UP_TIME = 20.0
-"""Seconds of traffic that a new server may need before it serves well."""
+from lb.policy.traffic.roster import BackendRecord
+from lb.policy.traffic.states import FaultEvidence, ServerRecord, State, Tally, Trigger
 
 
-def update_tallies(record: ServerRecord, backend: Backend, now: float) -> None:
+def update_tallies(record: ServerRecord, backend: BackendRecord, now: float) -> None:
     """Add the latest poll to the tallies of a serving server."""
     history, own = record.history, record.latest
     peers = backend.latest - own
@@ -38,7 +36,7 @@ def update_tallies(record: ServerRecord, backend: Backend, now: float) -> None:
         history.served_while_failing += own.total - own.failed
     if history.failures or own.failed:
         tally = (history.failures or Tally(now)).plus(own, peers)
-        stands_out = tally.own.failure_rate >= tally.peers.failure_rate + MIN_EXCESS
+        stands_out = tally.own.failure_rate >= tally.peers.failure_rate + MIN_TALLY_EXCESS
         history.failures = tally if stands_out else None
     if history.failures and not record.has_served:
         history.only_failures = (history.only_failures or Tally(now)).plus(own, peers)
@@ -50,7 +48,7 @@ def update_tallies(record: ServerRecord, backend: Backend, now: float) -> None:
         history.silence = None
 
 
-def find_evidence(backend: Backend, now: float) -> dict[ServerRecord, Evidence]:
+def find_evidence(backend: BackendRecord, now: float) -> dict[ServerRecord, FaultEvidence]:
     """Return the serving servers that are clearly worse than their peers."""
     found = {}
     silent = piled_up(backend, [record for record in backend.troubled if _is_silent(record, now)])
@@ -58,28 +56,28 @@ def find_evidence(backend: Backend, now: float) -> dict[ServerRecord, Evidence]:
         history = record.history
         if history.silence and record in silent:
             change, tally, waiting = (
-                Change.SERVES_NOTHING,
+                Trigger.SERVES_NOTHING,
                 history.silence,
                 Attempts(record.waiting, record.waiting),
             )
         elif history.failures:
-            change, tally, waiting = Change.FAILS, history.failures, Attempts(record.waiting)
+            change, tally, waiting = Trigger.FAILS, history.failures, Attempts(record.waiting)
         else:
             continue
-        evidence = Evidence(change, tally.since, tally.own + waiting, tally.peers)
+        evidence = FaultEvidence(change, tally.since, tally.own + waiting, tally.peers)
         if record.is_serving and _is_convincing(evidence, record.state, now):
             found[record] = evidence
     return found
 
 
-def _is_convincing(evidence: Evidence, state: State, now: float) -> bool:
-    if evidence.peers.total - evidence.peers.failed < CONFIDENCE.min_failed:
+def _is_convincing(evidence: FaultEvidence, state: State, now: float) -> bool:
+    if evidence.peers.total - evidence.peers.failed < EJECTION_CONFIDENCE.min_failed:
         return False  # nothing shows that the peers would do better
     if state is State.PROBATION:
         return is_clearly_worse(evidence.own, evidence.peers, confidence=DEFAULT_CONFIDENCE)
     if now < evidence.since + MIN_FAILING_TIME:
         return False
-    return is_clearly_worse(evidence.own, evidence.peers, confidence=CONFIDENCE)
+    return is_clearly_worse(evidence.own, evidence.peers, confidence=EJECTION_CONFIDENCE)
 
 
 def _is_silent(record: ServerRecord, now: float) -> bool:

@@ -30,7 +30,7 @@ from lb.policy.rules import SESSION_TIME
 from lb.policy.traffic.busy import is_substitute
 from lb.policy.traffic.inputs import Affinity, Membership, ProbeResults
 from lb.policy.traffic.roster import ServerRecords
-from lb.policy.traffic.states import Change, Event, Evidence, ServerRecord, State
+from lb.policy.traffic.states import Event, FaultEvidence, ServerRecord, State, Trigger
 from lb.policy.view import ServerName, ServerView
 
 POLL_INTERVAL = 0.2
@@ -136,12 +136,12 @@ class HungServers:
             stall.record_probe(now, is_silent=is_hung)
             if stall.is_hung:
                 if not is_hung:
-                    yield record.apply(Change.RESPONDS, now)
+                    yield record.apply(Trigger.RESPONDS, now)
             elif stall.keeps_clients and stall.affinity is Affinity.HASH:
                 stall.server_probe.due = now + RECOVERY_PROBE_INTERVAL
             elif is_hung:
-                evidence = Evidence(Change.HANGS, stall.since, Attempts(record.view.requests))
-                yield record.apply(Change.HANGS, now, evidence=evidence)
+                evidence = FaultEvidence(Trigger.HANGS, stall.since, Attempts(record.view.requests))
+                yield record.apply(Trigger.HANGS, now, evidence=evidence)
             else:
                 stall.server_probe.record_attempt(now)
 

@@ -16,7 +16,8 @@ from collections import deque
 from math import inf
 from typing import NamedTuple
 
-from gossip.drain.comparison import MIN_EXCESS, NO_ATTEMPTS, Attempts
+from gossip.drain.comparison import NO_ATTEMPTS, Attempts
+from gossip.drain.thresholds import MIN_EXCESS
 from lb.policy.response_time import RESOLUTION, remaining_share
 from lb.policy.view import RESPONSE_TIME_WINDOW, ServerView
 

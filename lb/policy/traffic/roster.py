@@ -1,6 +1,6 @@
 """Keeps a `ServerRecord` of each server, and picks out the servers whose counters show trouble.
 
-This is the judge's only pass over all servers. The rules read `Backend.troubled`, which is usually empty.
+This is the judge's only pass over all servers. The rules read only the few `BackendRecord.troubled`.
 
 Each poll has two steps:
 
@@ -22,7 +22,7 @@ from lb.policy.rotation import Cause
 from lb.policy.snapshot import PolicySnapshot
 from lb.policy.traffic.inputs import BackendRules
 from lb.policy.traffic.queues import MIN_WAITING, NOTICEABLE_DELAY, Queue
-from lb.policy.traffic.states import Change, Event, History, ServerRecord, State
+from lb.policy.traffic.states import Event, History, ServerRecord, State, Trigger
 from lb.policy.view import CheckState, ServerName, Servers, Traffic
 
 _UNAVAILABLE = Traffic.DOWN, Traffic.MAINTENANCE
@@ -30,7 +30,7 @@ _NO_RESULT = CheckState.SLOW, CheckState.UNREACHABLE, CheckState.PENDING  # a ne
 
 
 @dataclass(slots=True, eq=False)
-class Backend:
+class BackendRecord:
     """The servers of one backend, as of the latest poll."""
 
     name: str
@@ -60,7 +60,7 @@ class ServerRecords:
     """The records of the servers in the backends that have rules."""
 
     def __init__(self, rates: ErrorRates) -> None:
-        self.backends: dict[str, Backend] = {}
+        self.backends: dict[str, BackendRecord] = {}
         self.records: dict[ServerName, ServerRecord] = {}
         self._rates = rates
         self._names: list[ServerName] = []
@@ -87,7 +87,7 @@ class ServerRecords:
         planned = {server.full_name: server for server in decisions.plan.servers}
         served = {name: backend.served for name, backend in self.backends.items()}
         self.backends = {
-            name: Backend(name, each, served=served.get(name, 0)) for name, each in self._rules.items()
+            name: BackendRecord(name, each, served=served.get(name, 0)) for name, each in self._rules.items()
         }
         previous, self.records = self.records, {}
         for name, view in views.items():
@@ -106,9 +106,9 @@ class ServerRecords:
             self.backends[name.backend].records.append(record)
         for name, record in previous.items():
             if self.records.get(name) is not record:
-                yield record.apply(Change.SUPERSEDED, now)
+                yield record.apply(Trigger.SUPERSEDED, now)
 
-    def _read_backend(self, backend: Backend, views: Servers, now: float) -> Iterator[Event]:
+    def _read_backend(self, backend: BackendRecord, views: Servers, now: float) -> Iterator[Event]:
         """Update the records of `backend`, its totals and its list of troubled servers."""
         attempts = failed = 0
         backend.troubled = []
@@ -167,7 +167,7 @@ def _update_queue(record: ServerRecord, now: float) -> None:
     record.queue = None if queue.is_unused(now) else queue
 
 
-def _follow_rotation(record: ServerRecord, backend: Backend, now: float) -> Event | None:
+def _follow_rotation(record: ServerRecord, backend: BackendRecord, now: float) -> Event | None:
     """Apply and return the server's transition to or from `State.OUT`, in which no rule judges it."""
     belongs_out = record.has_other_cause or record.view.traffic in _UNAVAILABLE or not record.view.is_http
     if belongs_out:
@@ -175,12 +175,12 @@ def _follow_rotation(record: ServerRecord, backend: Backend, now: float) -> Even
             record.started_at = None
         if record.state in (State.OUT, State.HUNG):  # only `lb.policy.traffic.hung` ends a hang
             return None
-        return record.apply(Change.SUPERSEDED, now)
+        return record.apply(Trigger.SUPERSEDED, now)
     if record.state is State.OUT:
         record.history = History(has_joined=backend.served > 0 and not record.deploys)
         if record.started_at is None:
             record.started_at = now if backend.served > 0 else -inf
-        return record.apply(Change.ENTERS, now)
+        return record.apply(Trigger.ENTERS, now)
     return None
 
 

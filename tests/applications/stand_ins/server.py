@@ -4,7 +4,8 @@ Usage: ``python -m tests.applications.stand_ins.server STAND_IN HOST PORT``
 
 Every stand-in also gets ``/healthz``, long polls (``/poll/SECONDS``), and the streams of the busy site below
 any prefix. The next port is a database that speaks the same protocol. The release "broken" answers every page
-with 500. Each connection that ends without a request adds a byte to the file ``unfinished``.
+with 500, and so does any release while the file ``database-is-down`` exists. Each connection that ends
+without a request adds a byte to the file ``unfinished``.
 """
 
 import asyncio
@@ -26,7 +27,7 @@ async def respond(stand_in, request):
     if request.path.startswith("/poll/"):
         await asyncio.sleep(float(request.path.rpartition("/")[2]))
         return Response(200)
-    if os.environ["RELEASE"] == "broken":
+    if os.environ["RELEASE"] == "broken" or Path("database-is-down").exists():  # noqa: ASYNC240
         return Response(500)
     return await stand_in(request)
 

@@ -121,6 +121,20 @@ async def below_prefix(request):
     return redirect("/shop/") if request.path == "/" else shop(request, home="/shop/")
 
 
+def _with_home(home):
+    async def stand_in(request):
+        return home if request.path == "/" else shop(request, home="/shop/")
+
+    return stand_in
+
+
+# Like an API or an application below a path, these have no page at the root.
+home_is_missing = _with_home(Response(404))
+home_needs_password = _with_home(Response(401, ('WWW-Authenticate: Basic realm="shop"',)))
+home_redirects = _with_home(redirect("https://www.example.org/"))
+home_always_fails = _with_home(Response(500))
+
+
 async def links_with_prefix(request):
     """Like Gitea, whose ``ROOT_URL`` has the prefix that HAProxy strips."""
     return shop(request, links("/api/static"))

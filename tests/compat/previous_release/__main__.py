@@ -36,12 +36,7 @@ NOT_RUN = (
     "tests/integration/cli/test_serf_compatibility.py::test_every_ipc_command_has_a_row",
 )
 """These tests check that a manual is up to date. `missing_files` checks the links to the users' files."""
-UNSTABLE = ("tests/integration/lb/cli/test_drain.py::test_drain_persists_on_all_balancers_until_undrain",)
-"""This test waits for one load balancer's health check, and then asserts the result of another's."""
-MOVED_MODULES: dict[str, str] = {
-    "lb.haproxy.api.old_worker_routing": "lb.haproxy.backend.old_worker_routing",
-    "lb.haproxy.config.wait_for_server": "lb.haproxy.backend.waiting.script",
-}
+MOVED_MODULES: dict[str, str] = {}
 """The private modules that the release's tests import, and their present names. No manual names them."""
 REFERENCE_SITE = "tests/e2e/containers/test_reference_site.py"
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
@@ -105,7 +100,7 @@ def missing_files(release: str) -> list[str]:
 def run_pytest(*arguments: str) -> int:
     command = [sys.executable, "-m", "pytest", "-q", "--require-programs", "-p", "expected_differences"]
     command += ["-o", f"testpaths={' '.join(SELECTION)}"]
-    command += [f"--deselect={test}" for test in (*NOT_RUN, *UNSTABLE)]
+    command += [f"--deselect={test}" for test in NOT_RUN]
     return subprocess.run([*command, *arguments], cwd=TREE, check=False).returncode
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 FILE = Path(__file__).with_name("differences.toml")
-REASONS = ("corrects", "internal")
+REASONS = ("corrects", "internal", "upgrade")
 
 
 def read_differences() -> dict[str, str]:
@@ -18,7 +18,7 @@ def read_differences() -> dict[str, str]:
     for entry in tomllib.loads(FILE.read_text()).get("difference", ()):
         reasons = [f"{key}: {entry[key]}" for key in REASONS if entry.get(key)]
         if len(reasons) != 1:
-            raise pytest.UsageError(f"{FILE.name}: give {entry['tests']} either 'corrects' or 'internal'")
+            raise pytest.UsageError(f"{FILE.name}: give {entry['tests']} one of {REASONS}")
         differences |= dict.fromkeys(entry["tests"], reasons[0])
     return differences
 

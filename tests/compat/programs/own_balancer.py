@@ -1,4 +1,4 @@
-"""A balancer of one's own, as it was written against 81c6da5. Prints its servers at each change."""
+"""A custom balancer, as docs/reference/python.md describes it. Prints its servers at each change."""
 # ruff: noqa: T201, ASYNC110 - the test compares what is printed
 
 import socket
@@ -9,7 +9,6 @@ import trio
 
 import gossip
 import lb
-from lb.policy.damping import FlapConfig
 
 BLOCK = sys.argv[1]
 PORT = 8000
@@ -74,7 +73,7 @@ async def web(name: str, number: int, end: trio.Event) -> None:
 
 async def main() -> None:
     printer, crash, never = Printer(), trio.Event(), trio.Event()
-    settle = lb.SettleConfig(calm=0.1, quiet=0.1, at_most=1.0, flapping=FlapConfig(halflife=30.0))
+    settle = lb.SettleConfig(quiet=0.1, at_most=1.0)
     async with gossip.open_agent(config("lb", 1)) as agent, trio.open_nursery() as nursery:
         plan = lb.PlanConfig(allow_loopback=True)
         nursery.start_soon(lambda: lb.run_balancer(agent, printer, plan=plan, settle=settle))

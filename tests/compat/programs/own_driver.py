@@ -1,4 +1,4 @@
-"""The core without an agent, driven as docs/design/sansio.md of 931629c says."""
+"""The core without an agent, driven as docs/design/sansio.md says."""
 # ruff: noqa: T201 - the test compares what is printed
 
 from random import Random

@@ -244,7 +244,7 @@ class Operations:
 
     def unfreeze(self) -> None:
         with self._locks["operator"]:
-            self._command("release")
+            self._command("unfreeze")
             _close(self.record.frozen, "")
 
     def _command(self, *words: str) -> None:

@@ -37,7 +37,7 @@ class Browsers:
     def count_moved(self, healthy_servers, *, renews_cookie):
         """Count the browsers that one of `healthy_servers` has served, and another server after it.
 
-        Without `renews_cookie`, only the first response ties a browser to a server.
+        Without `renews_cookie`, only the first response ties a browser to a server, and only for its GETs.
         """
 
         def has_moved(earlier, later):
@@ -48,7 +48,8 @@ class Browsers:
 
         histories = self._histories.values()
         if not renews_cookie:
-            histories = [each for each in histories if each[0].server in healthy_servers]
+            gets = (history for browser, history in self._histories.items() if browser.method == "GET")
+            histories = [each for each in gets if each[0].server in healthy_servers]
         return sum(any(has_moved(*pair) for pair in pairwise(each)) for each in histories)
 
 
@@ -57,6 +58,7 @@ class Browser(Http):
 
     def __init__(self, method, **options):
         super().__init__(method, **options)
+        self.method = method
         self._jar = {}
 
     def cookie_jar(self, _load):

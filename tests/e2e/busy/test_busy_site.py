@@ -44,13 +44,3 @@ def test_clients_notice_a_known_fault(site, fault, show, tmp_path):
     result = Trial(site, KNOWN_FAULTS[fault], FULL_SIZE, program).run()
     show(result)
     assert fault in result.faults
-
-
-@pytest.mark.soak
-def test_worker_of_that_release_avoids_a_server_that_stops_after_the_upgrade(site, show, tmp_path):
-    """That worker can follow only one name, so it still floods one server."""
-    program = program_of(FAULTY_RELEASE, tmp_path / "release", "lb")
-    result = Trial(site, Cell(Change.RESTART, Event.STOP, mode="reload"), FULL_SIZE, program).run()
-    show(result)
-    assert result.failed.keys() <= {"TooSlowError"}
-    assert not result.closed_streams

@@ -175,16 +175,7 @@ class Trial:
                 with reloading(self.balancer):
                     self._command("rollback")
             case Change.RESTART:
-                self._restart()
-
-    def _restart(self):
-        """Restart gossip-lb. If an earlier release has started the site, the restart is an upgrade."""
-        if self.balancer.program == BALANCER:
-            self.balancer.restart_daemon()
-            return
-        self.balancer.program = BALANCER
-        with reloading(self.balancer):
-            self.balancer.restart_daemon()
+                self.balancer.restart_daemon()
 
     def _add_route(self):
         self._add_setting("[lb.routes]", '"new.example.com" = "web"')

@@ -15,7 +15,6 @@ from tests.support.waiting import eventually
 
 KEY_FILE = "/etc/gossip/gossip.key"
 SETTINGS = "/etc/gossip/agent.env"
-# These set-ups use variables instead of TOML files, which earlier releases do not read.
 SET_UP_BALANCER = [
     "apt install -y haproxy ./gossip_*.deb ./gossip-lb_*.deb",
     "echo GOSSIP_LB_LISTEN=:80 >>/etc/gossip/lb.env",

@@ -1,4 +1,4 @@
-"""The last release's images, and the site of a release's README."""
+"""The last release's images, and the site of its README."""
 
 import shutil
 from pathlib import Path
@@ -19,10 +19,10 @@ def build_released(images: Images, folder: Path, *targets: str) -> str:
     return prefix
 
 
-def use_released_readme(folder: Path, stored: Path = LAST_README_SITE) -> None:
-    """Replace the files of today's README in `folder` with a release's, which are in `stored`."""
+def use_released_readme(folder: Path) -> None:
+    """Replace the files of today's README in `folder` with the last release's."""
     shutil.rmtree(folder / "lb")
-    shutil.copytree(stored, folder, dirs_exist_ok=True)
+    shutil.copytree(LAST_README_SITE, folder, dirs_exist_ok=True)
     dockerfile = folder / "Dockerfile"
-    released_lines = (stored / "Dockerfile.lines").read_text()
+    released_lines = (LAST_README_SITE / "Dockerfile.lines").read_text()
     dockerfile.write_text(dockerfile.read_text().replace(AGENT_LINES, released_lines))

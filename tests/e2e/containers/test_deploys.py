@@ -248,7 +248,7 @@ def test_playbook_deploys_one_host_at_a_time_without_failed_requests(
             "-e",
             "service=shop",
             "-e",
-            "check=/healthz check_assets=true",
+            "check=/healthz check_assets=true check_ignore=/cdn/",
         )
     assert pids(servers).isdisjoint(before)
 

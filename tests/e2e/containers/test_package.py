@@ -95,5 +95,6 @@ def test_install_upgrade_downgrade_and_removal_drop_no_requests(
     assert tally.answered > RATE
     assert balancer.pid("haproxy") == haproxy
     kept = {path for path in files(balancer) if path.startswith("/etc/haproxy/haproxy.cfg.bak-")}
+    kept.add("/etc/haproxy/.lb.wait.lua")  # haproxy.cfg loads this script
     assert files(balancer) - kept == before[balancer]
     assert files(web) == before[web]

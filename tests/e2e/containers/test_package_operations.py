@@ -200,12 +200,17 @@ def test_upgrade_and_downgrade_keep_edited_settings_and_drop_no_request(
     assert tally.failures == {}
 
 
-def test_documented_drop_in_and_token_work(site: Site) -> None:
+def test_documented_drop_in_group_and_token_work(site: Site) -> None:
     _, web = site
     web.sh("groupadd docker")
     web.sh(documented("howto/install.md", "Let the agent read the Docker socket"))
     groups = web.sh(f"grep ^Groups /proc/{web.pid('gossip-agent')}/status").split()
     assert web.sh("getent group docker").split(":")[2] in groups
-    with_token = f"{documented('security.md', 'Restrict local users')}{AS_WWW_DATA} gossip keys --list"
+    assert "permission denied" in web.attempt(f"{AS_WWW_DATA} gossip event restart")[1]
+    web.sh("useradd deploy")
+    web.sh(documented("security.md", "Let a user deploy"))
+    for command in ("event restart", "drain", "undrain", "deploy -- true"):
+        web.sh(f"runuser -u deploy -- gossip {command}")
+    with_token = f"{documented('security.md', 'Require a token')}{AS_WWW_DATA} gossip keys --list"
     assert web.sh(f"cat {KEY_FILE}") in web.sh(with_token)
     assert "Authentication required" in web.attempt(f"{AS_WWW_DATA} gossip members")[1]

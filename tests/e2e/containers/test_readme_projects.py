@@ -3,8 +3,10 @@
 The network is internal, so requests go to the load balancer's container instead of a published port.
 """
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -28,9 +30,14 @@ def network(new_site) -> Iterator[str]:
 
 
 @contextmanager
-def readme_project(name: str, folder: Path, images: Images, compose_v2: str, network: str, replicas: int):
+def readme_project(
+    name: str, folder: Path, images: Images, compose_v2: str, network: str, replicas: int, *, has_label=True
+):
     """Start the README's site as the project `name`, whose default network is `network`."""
     write_plain_shop(folder)
+    if not has_label:
+        file = folder / "compose.yaml"
+        file.write_text(re.sub("GOSSIP_LABEL:.*", "UNUSED: x", file.read_text()))  # a mapping needs a key
     with ComposeSite(f"{network}-{name}", images, [str(folder / "compose.yaml")]) as site:
         site.use_plugin(compose_v2)
         networks = f"{{default: {{name: {network}, external: true}}}}"
@@ -43,12 +50,14 @@ def wait_until_all_serve(site: ComposeSite) -> None:
     eventually(lambda: is_served_by(site, names(site)), 120, "exactly the project's web containers serve")
 
 
-def test_two_projects_on_one_network_stay_apart(images, compose_v2, network, tmp_path):
+@pytest.mark.parametrize("has_label", [True, False], ids=["labelled", "unlabelled"])
+def test_two_projects_on_one_network_stay_apart(images, compose_v2, network, tmp_path, has_label):
+    start = partial(readme_project, has_label=has_label)
     with (
-        readme_project("shop", tmp_path / "shop", images, compose_v2, network, 1) as shop,
-        readme_project("blog", tmp_path / "blog", images, compose_v2, network, 1) as blog,
+        start("shop", tmp_path / "shop", images, compose_v2, network, 1) as shop,
+        start("shop-blog", tmp_path / "blog", images, compose_v2, network, 1) as blog,
     ):
-        eventually(lambda: "label" in shop.container("haproxy").logs, what="the blog has contacted the shop")
+        eventually(lambda: "label" in shop.container("haproxy").logs, what="the shop has noticed the blog")
         for site in (shop, blog):
             balancer = site.container("haproxy")
             assert balancer.members().keys() == {balancer.id, *names(site)}
@@ -78,7 +87,7 @@ def rebuild(site: ComposeSite, folder: Path) -> None:
 def test_restart_and_rebuild_fail_no_request(images, compose_v2, network, tmp_path, show, replicas, changes):
     traffic = [Traffic(method, RATE, Http(method)) for method in ("GET", "POST")]
     with readme_project("shop", tmp_path / "shop", images, compose_v2, network, replicas) as site:
-        # While all containers restart, requests wait for up to the README's wait_for_server.
+        # While all containers restart, requests wait.
         with Load([site.container("haproxy").address], traffic, REQUEST_TIMEOUT, max_stall=30) as load:
             for change in changes:
                 load.wait_for(2 * RATE)

@@ -1,4 +1,4 @@
-"""Released Dockerfiles work with the new images, and the new images upgrade a released site."""
+"""The new images upgrade a released site."""
 
 import json
 import time
@@ -10,10 +10,8 @@ import pytest
 
 from gossip.version import RELEASE
 from lb.demo.load import Tally
-from tests.e2e.containers.build import build_dockerfile
-from tests.e2e.containers.engine import ROOT, ComposeSite, Images
+from tests.e2e.containers.engine import ComposeSite, Images
 from tests.e2e.containers.load import requests_within
-from tests.e2e.containers.own_images import wait_for_agent
 from tests.e2e.containers.released_site import build_released
 from tests.e2e.containers.released_template import (
     HTTPS_SETTINGS,
@@ -24,33 +22,12 @@ from tests.e2e.containers.released_template import (
 )
 from tests.e2e.containers.site import is_served_by, names
 from tests.e2e.containers.soak_harness import report
-from tests.support.http_client import urlopen
 from tests.support.releases import LAST_VERSION
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1200)]
 
-DOCKERFILES = sorted(ROOT.glob("tests/compat/files/dockerfiles-*/*.Dockerfile"))
 RATE = 50
-
-
-@pytest.mark.parametrize("file", DOCKERFILES, ids=lambda file: f"{file.parent.name}-{file.stem}")
-def test_released_dockerfile_builds_serves_and_leaves(
-    images: Images, new_site: Callable[..., ComposeSite], tmp_path: Path, file: Path
-) -> None:
-    image = build_dockerfile(images, f"{file.parent.name}-{file.stem}", file.read_text())
-    override = tmp_path / "image.yaml"
-    override.write_text(f"services: {{web: {{image: {image}}}}}")
-    with new_site("compose.yaml", str(override)) as site:
-        site.up()
-        container, balancer = site.container("web"), site.container("haproxy")
-        wait_for_agent(container)
-        container.execute("gossip", "ready", "--wait", "50s")
-        with urlopen(f"http://{balancer.address}:8080/", timeout=30) as response:
-            assert response.read().decode() == f"hello from {file.stem}\n"
-        container.stop()
-        assert container.exit_code == 0
-        assert balancer.members()[container.id] == "left"
 
 
 def versions(site: ComposeSite) -> set[str]:

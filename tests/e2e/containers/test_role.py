@@ -3,13 +3,14 @@
 import hashlib
 import os
 import re
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.e2e.containers.build import PREFIX, build_bare_host
-from tests.e2e.containers.engine import Images, run
+from tests.e2e.containers.engine import ROOT, Images, run
 from tests.e2e.containers.hosts import Host, hosts, play
 from tests.e2e.containers.load import requests
 from tests.support.waiting import eventually
@@ -20,8 +21,6 @@ RATE = 100.0
 REPOSITORY = "/repository"
 IN_MEMORY = ("--tmpfs", "/usr/lib/gossip:exec,mode=755")
 """Some storage drivers are slow with thousands of files. test_package.py covers installation on disk."""
-INVENTORY = ("-i", "deploy/ansible/inventory.yaml")
-KEY = f"gossip_key={Images.key.read_text().strip()}"
 
 
 def version_in(folder: Path) -> str:
@@ -42,8 +41,10 @@ def index(folder: Path) -> None:
 
 def play_site(site: list[Host], folder: Path, *settings: str) -> list[int]:
     """Run the play, and return for each host how many tasks have changed something."""
-    options = [part for text in (KEY, *settings) for part in ("-e", text)]
-    said = play("site", {"balancers": site[:1], "web": site[1:]}, folder, *INVENTORY, *options)
+    inventory = shutil.copy(ROOT / "deploy/ansible/inventory.yaml", folder)
+    shutil.copy(Images.key, folder / "gossip.key")
+    options = [part for text in settings for part in ("-e", text)]
+    said = play("site", {"balancers": site[:1], "web": site[1:]}, folder, "-i", str(inventory), *options)
     return [int(count) for count in re.findall(r"changed=(\d+)", said)]
 
 

@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager
 import pytest
 
 from lb.demo.load import Tally
-from tests.e2e.containers.engine import ROOT, ComposeSite, Container, EngineError, Images, docker, run
+from tests.e2e.containers.engine import ROOT, ComposeSite, Container, EngineError, Images, docker
 from tests.e2e.containers.load import requests_within
 from tests.e2e.containers.site import is_served_by
 from tests.support.waiting import eventually
@@ -22,7 +22,6 @@ pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
 
 SHOP = "tests/applications/shop"
 REPLICAS = 2
-VERSION_0_2 = "e1f79a6"
 
 
 class Shop:
@@ -110,7 +109,7 @@ def test_working_image_replaces_every_container_and_no_request_fails(shop: Shop,
     ("fault", "wait", "reason"),
     [
         ("crash", "1h", "shop: cannot reach the database"),
-        ("failing-check", "15s", "not ready: .* not in rotation .*Service Unavailable"),
+        ("failing-check", "15s", "not ready: .* GET / .* returns 503"),
         ("loopback", "15s", "listens only on loopback|not ready: service shop has no instance"),
     ],
     ids=["crash", "failing-check", "loopback"],
@@ -125,11 +124,12 @@ def test_broken_image_leaves_the_old_containers_and_no_request_fails(shop: Shop,
     assert tally.answered == tally.sent > 0, tally.failures
 
 
-def test_image_that_fails_only_the_check_of_update_gets_no_request(shop: Shop) -> None:
+@pytest.mark.parametrize("check", [("--check", "/"), ()], ids=["given", "default"])
+def test_image_that_fails_only_the_check_of_update_gets_no_request(shop: Shop, check) -> None:
     before = shop.servers()
     shop.release("errors")
     with shop.load() as tally, pytest.raises(EngineError, match="not ready: "):
-        shop.site.update("web", "--check", "/", "--wait", "8s")
+        shop.site.update("web", *check, "--wait", "8s")
     shop.assert_kept(before, REPLICAS)
     assert tally.answered == tally.sent > 0, tally.failures
 
@@ -139,7 +139,7 @@ def test_soak_rejects_an_image_that_answers_500_behind_a_passing_check(shop: Sho
     before = shop.servers()
     shop.release("errors")
     with shop.load() as tally, pytest.raises(EngineError, match="not ready: "):
-        shop.site.update("web", "--soak", "30s")
+        shop.site.update("web", "--check", "/healthz", "--soak", "30s")
     shop.assert_kept(before, REPLICAS)
     assert set(tally.failures) == {"status 500"}
 
@@ -177,21 +177,6 @@ def test_invalid_flag_changes_nothing(shop: Shop) -> None:
     with pytest.raises(EngineError, match="exit code 2"):
         shop.site.update("web", "--soak", "long")
     shop.assert_kept(before, REPLICAS)
-
-
-@pytest.mark.soak
-@pytest.mark.needs("history")
-@pytest.mark.parametrize("shop", ["inside-v1"], indirect=True)
-def test_released_image_without_gossip_ready_is_rolled_out(shop: Shop, images: Images, tmp_path) -> None:
-    before = shop.servers()
-    run(["sh", "-c", f"git archive {VERSION_0_2} | tar -xC {tmp_path}"])
-    shop.site.environment["SHOP_IMAGE"] = images.build(
-        "web", tag=f"{images.prefix}-web:0.2", file=f"{tmp_path}/images/Dockerfile", context=str(tmp_path)
-    )
-    with shop.load() as tally:
-        shop.site.update("web")
-    shop.assert_kept(before, 0)
-    assert tally.answered == tally.sent > 0, tally.failures
 
 
 @pytest.mark.parametrize("version", ["v2", pytest.param("v1", marks=pytest.mark.soak)])

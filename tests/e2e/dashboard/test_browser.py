@@ -145,6 +145,17 @@ def test_hold_is_shown_with_the_command_that_ends_it(viewer, site):
     assert viewer.page.locator("img").count() == 0
 
 
+def test_deploy_is_marked_only_on_the_chart_of_its_own_backend(viewer, site):
+    viewer.page.wait_for_selector("#servers td.name", timeout=TIMEOUT * 1000)
+    marks = """services => {
+      const [{backend, member}] = balancer.servers;
+      services ??= [backend];
+      balancer.hold_events = [{at: now(), member, phase: "running", text: "", services}];
+      return eventsOf(backend).filter(([, kind]) => kind === "deploy").length;
+    }"""
+    assert [viewer.page.evaluate(marks, each) for each in (None, [], ["other"])] == [1, 1, 0]
+
+
 def test_markup_in_names_and_tags_stays_text(viewer, site):
     viewer.sees(HOSTILE, f"note={HOSTILE}")
     viewer.page.get_by_role("button", name=HOSTILE).click()

@@ -57,6 +57,7 @@ class Trial:
 
     def _start_balancer(self, balancer: Balancer, lines: Sequence[str]) -> None:
         balancer.env["PATH"] = f"{haproxy_folder(self.cell.haproxy)}:{os.environ['PATH']}"
+        self._may_keep_server = "http-reuse never" in lines  # while a client has a private connection to it
         settings = '[lb]\nwait_for_server = "30s"\n' if self.cell.waits else ""
         if self.cell.cookie is Cookie.OWN:
             balancer.flags["backend"] = "web"
@@ -162,6 +163,7 @@ class Trial:
 
     def wait_for_state(self, state: str | None) -> None:
         """Wait until haproxy.cfg lacks the server of `host`, and HAProxy has deleted it or shows `state`."""
+        state = "MAINT" if self._may_keep_server else state
 
         def is_removed(balancer: Balancer) -> bool:
             if f"server {self.host.name} " in balancer.config.read_text():

@@ -25,6 +25,7 @@ SITES = {
     "readme": f'{ANY_HOST}page_cookie = "server"',
     "tutorial": f'{ANY_HOST.replace("*", HOST)}page_cookie = "server"',
     "no-cookie": ANY_HOST,
+    "static-backend": ANY_HOST.replace('"web"', '"web"\n"/static" = "static"'),
     "sticky": f'{ANY_HOST}sticky_cookie = "server"',
 }
 
@@ -35,7 +36,8 @@ def long(*values):
 
 class Shop:
     def __init__(self, site, kind, release="first", marker="none"):
-        self.address = site.add_balancer(SITES[kind]).address, HTTP_PORT
+        balancer = site.add_balancer(SITES[kind])
+        self.address = balancer.address, HTTP_PORT
         for host in site.add_hosts(3, application=None):
             (host.folder / "release.sh").symlink_to(RELEASE_SCRIPT)
             (host.folder / "application.py").symlink_to(APPLICATIONS / "release_kinds.py")
@@ -43,6 +45,7 @@ class Shop:
             host.run("./release.sh", release)
         site.wait_until_idle()
         self.host = site.hosts[0]
+        self._cookie = balancer.sticky_cookie_of(self.host.address) if kind == "sticky" else self.host.name
 
     def deploy(self, release, flags=FLAGS):
         return self.host.gossip("deploy", "--release", release, *flags.split(), "--", "./release.sh", release)
@@ -57,7 +60,7 @@ class Shop:
 
         def scan():
             for _ in range(MAX_SCANS):
-                client.cookies.store([f"server={self.host.name}"], math.inf)
+                client.cookies.store([f"server={self._cookie}"], math.inf)
                 client.request(path, has_cookies=is_pinned)
                 if stop.wait(0.03):
                     return
@@ -111,8 +114,6 @@ BAD_PAGES = {
     "redirect-loop": "redirects in a loop",
     "wrong-hosts": f"400 for the Host {HOST}",
 }
-NO_FILE_IN_EITHER_RELEASE = "deleted-first", "missing-files"
-"""This looks like a stripped prefix, so it only warns. The manual states that limit."""
 
 
 @pytest.mark.soak
@@ -121,12 +122,9 @@ NO_FILE_IN_EITHER_RELEASE = "deleted-first", "missing-files"
 )
 def test_fault_of_the_running_release_excuses_no_bad_release_and_no_retry(site, marker, release):
     shop = Shop(site, "tutorial", marker=marker)
-    flags = "--check / --check-assets --up-timeout 15s"
+    flags = "--check / --check-assets --check-ignore /old/counter.js --up-timeout 15s"
     for _ in range(2):
         done = shop.deploy(release, flags)
-        if (marker, release) == NO_FILE_IN_EITHER_RELEASE:
-            assert (done.returncode, "5 files went unchecked" in done.stderr) == (0, True), done.stderr
-            return
         assert (done.returncode, BAD_PAGES[release] in done.stderr) == (124, True), done.stderr
     assert shop.deploy("second", flags).returncode == 0
 
@@ -188,11 +186,20 @@ def test_good_release_passes_and_so_do_the_documented_limits(site, release):
 
 
 @pytest.mark.soak
-def test_site_whose_login_is_on_another_backend_can_deploy_and_undrain(site):
+def test_site_whose_login_is_on_another_backend_can_deploy_and_undrain_with_the_advised_flag(site):
     shop = Shop(site, "tutorial", "external-login")
-    for done in (shop.deploy("external-login", "--check /"), shop.host.gossip("undrain", "--check=/")):
+    assert "add --check-ignore /auth/ " in shop.host.gossip("undrain", "--check=/", "--up-timeout=10s").stderr
+    flags = "--check / --check-ignore /auth/"
+    for done in (shop.deploy("external-login", flags), shop.host.gossip("undrain", *flags.split())):
         assert done.returncode == 0, done.stderr
-        assert re.search("warning: .* in a loop at /auth/", done.stderr)
+
+
+@pytest.mark.soak
+def test_django_needs_no_flag_if_another_backend_has_its_files(site):
+    done = Shop(site, "static-backend").deploy("missing-files")
+    assert (done.returncode, "5 paths that the routes send to another" in done.stderr) == (0, True), (
+        done.stderr
+    )
 
 
 @pytest.mark.soak

@@ -2,11 +2,12 @@
 
 Usage: ``python -m tests.e2e.healthy_sites.real_rows DIRECTORY ACTION SUBJECT [RELEASE]``
 
-The action ``cell`` prints the harm in a cell. The action ``check`` prints the results of three deploys: the
-good release with the README's check, and then the good and the incomplete release with a check that sees the
-files.
+The action ``cell`` prints the harm in a cell. The action ``check`` prints the results of four deploys: the
+good release with the README's check, and again with the flags that its error has advised, if any. Then follow
+the good and the incomplete release with a check that sees the files.
 """
 
+import re
 import subprocess
 import sys
 
@@ -32,6 +33,7 @@ REAL_ROWS = {
         routes=f'"{GITEA_PREFIX}" = "web"',
         backend=rf"lines = ['http-request replace-path ^{GITEA_PREFIX}(/|$)(.*) /\2']",
         url=f"http://{HOST_NAME}{GITEA_PREFIX}/",
+        ignored=(f"{GITEA_PREFIX}/",),
         visits=2,
     ),
     "nicegui": Row(NiceGui(), visits=2),
@@ -61,8 +63,10 @@ def run_checks(site, name, release=None):
     trial = Trial(site, row, Case(), release, is_quick=True)
     with trial.running_site():
         row.application.add_incomplete_release()
+        readme = trial.deploy(GOOD, ignored=())
         deploys = {
-            "readme": trial.deploy(GOOD),
+            "readme": readme,
+            "advised": trial.deploy(GOOD, ignored=re.findall(r"--check-ignore (\S+)", readme.stderr)),
             "good": trial.deploy(GOOD, pages=CHECKS_THAT_SEE_FILES[name]),
             "incomplete": trial.deploy(INCOMPLETE, up_timeout=20, pages=CHECKS_THAT_SEE_FILES[name]),
         }

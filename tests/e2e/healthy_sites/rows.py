@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 from tests.e2e.busy.streams import Streams
 from tests.e2e.busy.trial import HTTPS
 from tests.e2e.departures.grid import Cookie
-from tests.support.load import HOST_NAME, Http, Traffic
+from tests.support.load import HOST_NAME, Http, LostError, Traffic
 from tests.support.site import APPLICATION_PORT
 
 COOKIE_NAME = "gossip_server"
@@ -17,7 +17,7 @@ DATABASE_PORT = 3306
 
 
 class Event(StrEnum):
-    REDEPLOY = "redeploy"  # of the running release
+    REDEPLOY = "redeploy"  # of the running release, with the default check and with the README's flags
     ROLLBACK = "rollback"  # after a deploy that has failed
     JOIN = "join"
     RELOAD = "reload"
@@ -25,15 +25,28 @@ class Event(StrEnum):
     # The others happen only to a row that names them.
     VANISHED_HOST = "vanished_host"
     UNRELATED_FILE = "unrelated_file"  # is written into the directory of a ``ca-file``
+    OUTAGE = "outage"  # of all applications, for a minute
+    DATABASE_OUTAGE = "database_outage"  # makes all pages fail, while the health checks pass
+    RESTARTS_WITHOUT_AGENTS = "restarts_without_agents"  # of one application after the other
 
 
 COMMON_EVENTS = Event.REDEPLOY, Event.ROLLBACK, Event.JOIN, Event.RELOAD, Event.CRASHED_AGENT
+FAULTS = Event.VANISHED_HOST, Event.OUTAGE, Event.DATABASE_OUTAGE, Event.RESTARTS_WITHOUT_AGENTS
+"""The events that would fail requests in flight with any load balancer. Each sends its own requests."""
+
+
+class Guards(StrEnum):
+    """The settings `wait_for_server` and `eject`."""
+
+    DEFAULT = "default"
+    NO_EJECT = "no_eject"  # requests wait for 30 s
+    EJECT = "eject"  # requests wait too
 
 
 class Case(NamedTuple):
     event: Event = Event.REDEPLOY
     cookie: Cookie = Cookie.NONE
-    ejects: bool = False
+    guards: Guards = Guards.DEFAULT
 
 
 class StandIn(NamedTuple):
@@ -71,14 +84,18 @@ class Row(NamedTuple):
     tables: str = ""
     url: str = f"http://{HOST_NAME}/"  # where visitors begin
     headers: tuple[tuple[str, str], ...] = ()  # of their requests
+    page: str = "/"  # for ``--check``
+    ignored: tuple[str, ...] = ()  # for ``--check-ignore``, which only a deploy with ``--check`` gets
     port: int = APPLICATION_PORT
     hosts: int = 2
     other_backend: str = ""  # the name of a backend whose one host runs `stand_ins.other_backend`
     has_database: bool = False  # each host also has a TCP service, on its next port
+    is_exempt: bool = False  # from the default check, so a deploy without ``--check`` only opens a connection
     visits: float = 10  # per second
     absence_seconds: float = 30  # of a crashed agent. A vanished host would lose its streams in that time
     traffic: Callable[[], list[Traffic]] = list  # more requests
-    slow_traffic: Callable[[], list[Traffic]] = list  # requests that are slow by design, and begin later
+    # Requests that are slow by design, and begin later. The argument has the cookie of the second host.
+    slow_traffic: Callable[[dict[str, str]], list[Traffic]] = lambda _: []
     later_traffic: Callable[[], list[Traffic]] = list  # requests that begin after the event
     hardest: Case = Case()  # the case that is most likely to harm the site
     is_quick: bool = True  # the hardest case waits for no timer, so `make test` runs it
@@ -89,17 +106,33 @@ def work():
     return [Traffic("work", 36, Http(path="/work"))]
 
 
-def polls():
+def polls(_cookies):
     return [Traffic("poll", 4, Http(path="/poll/22", cookies={}))]
 
 
-def gathered_polls():
+def gathered_polls(cookies):
     """A rolling deploy leaves all sticky clients on one server."""
-    return [Traffic("poll", 10, Http(path="/poll/6", cookies={COOKIE_NAME: "web-2"}))]
+    return [Traffic("poll", 10, Http(path="/poll/6", cookies=cookies))]
 
 
-def gathered_uploads():
-    return [Traffic("upload", 3, Http("POST", upload_seconds=25, cookies={COOKIE_NAME: "web-2"}))]
+def gathered_uploads(cookies):
+    return [Traffic("upload", 3, Http("POST", upload_seconds=25, cookies=cookies))]
+
+
+class HalfClosing(Http):
+    """Closes its sending side after the request, as ``nc -N`` does."""
+
+    async def _send(self, stream, *request):
+        await super()._send(stream, *request)
+        await stream.send_eof()
+
+
+async def get_broken_page(load, exchange):
+    try:
+        await Http(cookies={})(load, exchange)
+    except LostError as error:
+        if str(error) != "500":
+            raise
 
 
 PLAIN = StandIn("plain")
@@ -107,16 +140,18 @@ STRIPPED = {
     "routes": '"/api" = "web"',
     "backend": r"lines = ['http-request replace-path ^/api(/|$)(.*) /\2']",
     "url": f"http://{HOST_NAME}/api/",
+    "ignored": ("/api/",),
 }
+BELOW_ROOT = {"url": f"http://{HOST_NAME}/shop/", "page": "/shop/"}
 STATIC_BACKEND = {"routes": '"*" = "web"\n"/static" = "static"', "other_backend": "static"}
 SECURE = {"tables": HTTPS, "url": f"https://{HOST_NAME}/"}
-WARMING = {"hosts": 3, "visits": 2, "traffic": work, "hardest": Case(ejects=True), "is_quick": False}
+WARMING = {"hosts": 3, "visits": 2, "traffic": work, "hardest": Case(guards=Guards.EJECT), "is_quick": False}
 GATHERED = {"visits": 1, "hardest": Case(Event.RELOAD, Cookie.STICKY), "is_quick": False}
 
 REGRESSIONS = {
     "port-80": Row(StandIn("canonical_host"), port=80),
     "stripped-prefix-and-language": Row(StandIn("language_with_prefix"), **STRIPPED),
-    "login-needs-host": Row(StandIn("login_needs_host")),
+    "login-needs-host": Row(StandIn("login_needs_host"), page=f"http://{HOST_NAME}/"),
     "session-steps": Row(StandIn("session_steps")),
     "warm-up": Row(StandIn("warms_up"), **WARMING),
     "database": Row(
@@ -135,7 +170,7 @@ REGRESSIONS = {
     ),
     "gathered-polls": Row(PLAIN, slow_traffic=gathered_polls, **GATHERED),
 }
-"""The sites that version 0.10.0 does not harm, and that 0.11.0 harms in their hardest case."""
+"""The sites that a guard has harmed once, in their hardest case."""
 
 MANUAL = {
     "readme": Row(PLAIN, hardest=Case(cookie=Cookie.PAGE)),
@@ -163,23 +198,34 @@ MANUAL = {
 OTHERS = {
     "public-links": Row(StandIn("public_links")),
     "rewritten-host": Row(
-        StandIn("files_need_host"), backend='lines = ["http-request set-header Host tenant.internal"]'
+        StandIn("files_need_host"),
+        backend='lines = ["http-request set-header Host tenant.internal"]',
+        page="http://tenant.internal/",
     ),
-    "trusts-only-haproxy": Row(StandIn("trusts_only_haproxy"), routes=f'"{HOST_NAME}" = "web"', **SECURE),
+    "trusts-only-haproxy": Row(
+        StandIn("trusts_only_haproxy"), routes=f'"{HOST_NAME}" = "web"', ignored=("/",), **SECURE
+    ),
     "static-backend-and-own-script": Row(StandIn("with_one_own_script"), **STATIC_BACKEND),
     "external-login": Row(
         StandIn("external_login"), routes='"*" = "web"\n"/auth" = "auth"', other_backend="auth"
     ),
-    "forgotten-script": Row(StandIn("forgotten_script"), hardest=Case(Event.ROLLBACK)),
-    "single-page": Row(StandIn("single_page")),
+    "forgotten-script": Row(
+        StandIn("forgotten_script"), ignored=("/old/counter.js",), hardest=Case(Event.ROLLBACK)
+    ),
+    "single-page": Row(StandIn("single_page"), ignored=("/theme.css",)),
     "type-from-haproxy": Row(
         StandIn("untyped_module"),
         backend='lines = ["http-response replace-header Content-Type .*octet-stream text/javascript"]',
+        ignored=("/app.mjs",),
     ),
     "quirks-mode": Row(StandIn("quirks_mode")),
     "entity-in-query": Row(StandIn("entity_in_query")),
     "unused-imports": Row(StandIn("unused_imports")),
-    "protected-files": Row(StandIn("protected_files")),
+    "protected-files": Row(StandIn("protected_files"), ignored=("/static/",)),
+    "home-is-missing": Row(StandIn("home_is_missing"), **BELOW_ROOT),
+    "home-needs-password": Row(StandIn("home_needs_password"), **BELOW_ROOT),
+    "home-redirects": Row(StandIn("home_redirects"), **BELOW_ROOT),
+    "home-always-fails": Row(StandIn("home_always_fails"), is_exempt=True, **BELOW_ROOT),
     "slow-page-with-prefix": Row(StandIn("slow_with_prefix"), is_quick=False, **STRIPPED),
     "cold-cache": Row(StandIn("fills_its_cache"), **WARMING),
     "gathered-uploads": Row(PLAIN, slow_traffic=gathered_uploads, **GATHERED),
@@ -195,4 +241,25 @@ OTHERS = {
     ),
 }
 
-ROWS = REGRESSIONS | MANUAL | OTHERS
+LIKE_AN_OUTAGE = {
+    "half-closing-clients": Row(
+        PLAIN, traffic=lambda: [Traffic("half-closed", 10, HalfClosing())], hardest=Case(Event.RELOAD)
+    ),
+    "only-client-gets-500": Row(
+        StandIn("home_always_fails"),
+        hosts=3,
+        visits=1,
+        is_exempt=True,
+        traffic=lambda: [Traffic("broken page", 3, get_broken_page)],
+        hardest=Case(Event.JOIN),
+        is_quick=False,
+        **BELOW_ROOT,
+    ),
+    **{
+        event.replace("_", "-"): Row(PLAIN, hosts=3, hardest=Case(event), is_quick=False)
+        for event in (Event.OUTAGE, Event.DATABASE_OUTAGE, Event.RESTARTS_WITHOUT_AGENTS)
+    },
+}
+"""The sites that the default wait or the default ejection could harm."""
+
+ROWS = REGRESSIONS | MANUAL | OTHERS | LIKE_AN_OUTAGE

@@ -7,7 +7,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.e2e.healthy_sites.real_rows import REAL_ROWS
-from tests.e2e.healthy_sites.trial import VERSION_0_11, Cell
+from tests.e2e.healthy_sites.trial import Cell
 from tests.e2e.lb.namespace import run_in_namespace
 
 pytestmark = [
@@ -18,7 +18,6 @@ pytestmark = [
 ]
 
 RELEASE = os.environ.get("TABLE_RELEASE")
-CRASH_BESIDE_MARIADB = "mariadb-with-pool.crashed_agent.no_cookie.no_eject"
 CELLS = (
     "wordpress.redeploy.no_cookie.eject",
     "wordpress.rollback.page_cookie.no_eject",
@@ -40,7 +39,7 @@ CELLS = (
     "mariadb.rollback.no_cookie.no_eject",
     "mariadb.join.page_cookie.eject",
     "mariadb.reload.page_cookie.no_eject",
-    CRASH_BESIDE_MARIADB,
+    "mariadb-with-pool.crashed_agent.no_cookie.no_eject",
 )
 
 
@@ -54,8 +53,8 @@ def each_cell(*cells):
     )
 
 
-def run(folder, action, subject, release=RELEASE):
-    arguments = filter(None, (action, subject, release))
+def run(folder, action, subject):
+    arguments = filter(None, (action, subject, RELEASE))
     return run_in_namespace("tests.e2e.healthy_sites.real_rows", folder, *arguments)
 
 
@@ -63,13 +62,6 @@ def run(folder, action, subject, release=RELEASE):
 def test_no_event_does_harm(tmp_path, cell, show):
     show(harm := run(tmp_path, "cell", cell))
     assert harm == {}
-
-
-@pytest.mark.needs("history")
-@each_cell(CRASH_BESIDE_MARIADB)
-def test_version_0_11_makes_mariadb_block_the_load_balancer(tmp_path, cell, show):
-    show(harm := run(tmp_path, "cell", cell, VERSION_0_11))
-    assert "1129" in harm["requests failed"]
 
 
 class Output(NamedTuple):
@@ -87,7 +79,7 @@ OUTPUTS = {
         incomplete=r"failed: .* needs /wp-includes/\S+/style\.min\.css, which returns 404",
     ),
     "gitea": Output(
-        readme=r"warning: .* needs /git/assets/.* files went unchecked",
+        readme=r"failed: .* needs /git/assets/.* add --check-ignore /git/assets/",
         good=r"passed, covering .*/assets/css/theme-shop\.css",
         incomplete=r"failed: .* /assets/css/theme-shop\.css .* returns 404",
     ),
@@ -103,6 +95,11 @@ OUTPUTS = {
 def test_check_reports_its_coverage_and_rejects_a_missing_file(tmp_path, row):
     deploys = run(tmp_path, "check", row)
     exit_codes = {name: deploy["exit_code"] for name, deploy in deploys.items()}
-    assert exit_codes == {"readme": 0, "good": 0, "incomplete": 124}, deploys
+    assert exit_codes == {
+        "readme": 124 if REAL_ROWS[row].ignored else 0,
+        "advised": 0,
+        "good": 0,
+        "incomplete": 124,
+    }, deploys
     for name, pattern in OUTPUTS[row]._asdict().items():
         assert re.search(pattern, deploys[name]["output"]), deploys[name]["output"]

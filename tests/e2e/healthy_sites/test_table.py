@@ -5,8 +5,8 @@ import os
 import pytest
 
 from tests.e2e.departures.grid import Cookie, all_pairs
-from tests.e2e.healthy_sites.rows import COMMON_EVENTS, REGRESSIONS, ROWS, Case, Event
-from tests.e2e.healthy_sites.trial import VERSION_0_10, VERSION_0_11, Cell, Trial
+from tests.e2e.healthy_sites.rows import COMMON_EVENTS, ROWS, Case, Event, Guards
+from tests.e2e.healthy_sites.trial import Cell, Trial
 from tests.e2e.lb.namespace import run_in_namespace
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.timeout(400)]
@@ -16,7 +16,7 @@ VALUES = {
     "row": tuple(ROWS),
     "event": COMMON_EVENTS,
     "cookie": (Cookie.NONE, Cookie.PAGE, Cookie.STICKY),
-    "ejects": (False, True),
+    "guards": tuple(Guards),
 }
 HARDEST_CELLS = [Cell(name, row.hardest) for name, row in ROWS.items()]
 PAIRWISE_CELLS = [Cell(values.pop("row"), Case(**values)) for values in all_pairs(VALUES)]
@@ -51,11 +51,3 @@ def test_hardest_case_does_no_harm(site, cell):
 def test_no_event_does_harm(site, cell, show):
     show(harm := harm_in(site, cell, RELEASE))
     assert harm == {}
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize(("release", "is_harmed"), [(VERSION_0_10, False), (VERSION_0_11, True)])
-@each_cell(cell for cell in HARDEST_CELLS if cell.row in REGRESSIONS)
-def test_table_finds_the_regressions_of_version_0_11(site, cell, release, is_harmed, show):
-    show(harm := harm_in(site, cell, release))
-    assert bool(harm) is is_harmed

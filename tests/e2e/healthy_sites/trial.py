@@ -3,7 +3,10 @@
 As a script in a network namespace: ``python -m tests.e2e.healthy_sites.trial DIRECTORY CELL [RELEASE]``
 """
 
+import csv
 import json
+import os
+import signal
 import sys
 import time
 from contextlib import ExitStack, contextmanager, suppress
@@ -14,7 +17,7 @@ from tests.compat.versions import program_of
 from tests.e2e.busy.changes import reloading, write_certificate
 from tests.e2e.departures.grid import Cookie
 from tests.e2e.healthy_sites.browser import Visit
-from tests.e2e.healthy_sites.rows import COOKIE_NAME, ROWS, Case, Event, StandIn
+from tests.e2e.healthy_sites.rows import COOKIE_NAME, FAULTS, ROWS, Case, Event, Guards, StandIn
 from tests.e2e.lb.lost_hosts import change_cut
 from tests.e2e.lb.namespace import scenario_main
 from tests.support.agents import OURS
@@ -25,13 +28,16 @@ from tests.support.paths import APPLICATIONS, ROOT
 from tests.support.site import BALANCER
 from tests.support.waiting import WaitTimeoutError, eventually
 
-VERSION_0_10, VERSION_0_11 = "f3d4ed0", "76e3c7a"
+VERSION_0_12 = "4e766238"
+"""This release has no ``--check-ignore``."""
 RELEASE_SCRIPT = str(APPLICATIONS / "stand_ins/release.sh")
 UP_TIMEOUT = 30
 WATCH_SECONDS = 30
 """For how long the status is watched after slow requests have begun."""
-UNFINISHED = {Event.REDEPLOY: 1, Event.ROLLBACK: 2}
-"""The unfinished connections that version 0.10.0 causes at a database: one for each deploy."""
+OUTAGE_TIME, ALERT_TIME, SLOW_ERROR = 60, 20, 5
+"""Seconds: the length of an outage, its age at which HAProxy must show it, and the longest 503 after that."""
+UNFINISHED = {Event.REDEPLOY: 2, Event.ROLLBACK: 2}
+"""The unfinished connections that are allowed at a database: one for each deploy."""
 
 
 class Cell(NamedTuple):
@@ -39,13 +45,12 @@ class Cell(NamedTuple):
     case: Case
 
     def __str__(self):
-        event, cookie, ejects = self.case
-        return f"{self.row}.{event}.{cookie}.{'eject' if ejects else 'no_eject'}"
+        return ".".join((self.row, *self.case))
 
     @classmethod
     def parse(cls, text):
-        row, event, cookie, eject = text.split(".")
-        return cls(row, Case(Event(event), Cookie(cookie), eject == "eject"))
+        row, event, cookie, guards = text.split(".")
+        return cls(row, Case(Event(event), Cookie(cookie), Guards(guards)))
 
 
 class Trial:
@@ -58,7 +63,7 @@ class Trial:
         self._site, self._row, self._case = site, row, case
         self._agent = program_of(release, site.folder / "release") if release else OURS
         self._lb = program_of(release, site.folder / "release", "lb") if release else BALANCER
-        self._assets_flags = [] if release == VERSION_0_10 else ["--check-assets"]
+        self._ignored = () if release == VERSION_0_12 else row.ignored
         self._soak_seconds, self._absence_seconds = (1, 4) if is_quick else (10, row.absence_seconds)
         self._tls = client_context() if row.url.startswith("https:") else None
         self._port = HTTPS_PORT if self._tls else HTTP_PORT
@@ -108,9 +113,11 @@ class Trial:
         self._authorities.mkdir()
         (self._authorities / "root.pem").write_bytes(ROOT_CA.pem)
         cookie = "" if case.cookie is Cookie.NONE else f'{case.cookie} = "{COOKIE_NAME}"'
+        wait = "" if case.guards is Guards.DEFAULT else 'wait_for_server = "30s"'
+        eject = {Guards.EJECT: "eject = true", Guards.NO_EJECT: "eject = false"}.get(case.guards, "")
         lines = (
-            *("[lb]", 'wait_for_server = "30s"', row.lb, "[lb.routes]", row.routes),
-            *("[lb.backend.web]", cookie, f"eject = {str(case.ejects).lower()}", row.backend, row.tables),
+            *("[lb]", wait, row.lb, "[lb.routes]", row.routes),
+            *("[lb.backend.web]", cookie, eject, row.backend, row.tables),
         )
         self._balancer.start("\n".join(lines), None)
 
@@ -140,7 +147,7 @@ class Trial:
     @contextmanager
     def _visitors(self):
         row = self._row
-        if self._case.event is Event.VANISHED_HOST:  # requests in flight would be lost with any load balancer
+        if self._case.event in FAULTS:
             yield
             return
         visit = Visit(row.url, row.headers, port=self._port, tls=self._tls)
@@ -150,13 +157,18 @@ class Trial:
             if traffic := row.traffic():
                 loads.enter_context(self._load(traffic))
             load.wait_for(10)
-            if slow_traffic := row.slow_traffic():
+            if slow_traffic := row.slow_traffic(self._cookies_of_second_host()):
                 loads.enter_context(self._load(slow_traffic, max_stall=REQUEST_TIMEOUT))
                 self._watch_status()
             yield
             if later_traffic := row.later_traffic():
                 loads.enter_context(self._load(later_traffic)).wait_for(10)
             load.wait_for(10)
+
+    def _cookies_of_second_host(self):
+        host = self._hosts[:2][-1]
+        is_sticky = self._case.cookie is Cookie.STICKY
+        return {COOKIE_NAME: self._balancer.sticky_cookie_of(host.address) if is_sticky else host.name}
 
     def _load(self, traffic, timeout=REQUEST_TIMEOUT, max_stall=MAX_STALL):
         self._loads.append(self._site.load(traffic, timeout=timeout, max_stall=max_stall))
@@ -165,6 +177,7 @@ class Trial:
     # --- The events
 
     def redeploy(self):
+        self._note_failure(self._deploy("v1", f"--up-timeout={UP_TIMEOUT}s"))
         self._deploy_good_release()
 
     def rollback(self):
@@ -197,6 +210,57 @@ class Trial:
             load.wait_for(60)
         change_cut("-D", self._hosts[0])
 
+    def outage(self):
+        for host in self._hosts:
+            os.killpg(int((host.folder / "pid").read_text()), signal.SIGKILL)
+        self._send_failing_requests(ALERT_TIME)
+        backend = next(csv.DictReader(self._balancer.ask_haproxy("show stat web 2 -1").splitlines()))
+        if backend["status"] != "DOWN":
+            self._harm["no alert"] = backend["status"]
+        if (load := self._send_failing_requests(OUTAGE_TIME - ALERT_TIME)).slowest > SLOW_ERROR:
+            self._harm["slow errors"] = str(load)
+        self._restart(*self._hosts)
+        self._expect_all_to_serve()
+
+    def database_outage(self):
+        with self._site.load([Traffic("GET", 30, Http())]) as load:
+            load.wait_for(60)
+            for host in self._hosts:  # each host's connection pool notices the outage at another time
+                (host.folder / "database-is-down").touch()
+                time.sleep(1)
+            time.sleep(ALERT_TIME)
+            for host in self._hosts:
+                (host.folder / "database-is-down").unlink()
+                time.sleep(1)
+        self._expect_all_to_serve()
+
+    def restarts_without_agents(self):
+        for host in self._hosts:
+            host.kill_daemon()
+        with self._load([Traffic("GET", 20, Http())]) as load:
+            for host in self._hosts:
+                self._restart(host)
+                load.wait_for(100)
+        self._expect_all_to_serve()
+        for host in self._hosts:
+            host.start_daemon()
+
+    def _send_failing_requests(self, seconds):
+        with self._site.load([Traffic("GET", 2, Http())], max_stall=REQUEST_TIMEOUT) as load:
+            time.sleep(seconds)
+        return load
+
+    def _restart(self, *hosts):
+        for host in hosts:
+            host.run(RELEASE_SCRIPT, "v1").check_returncode()
+            eventually(partial(_responds, host.address, self._row.port, self._row.application.health_check))
+
+    def _expect_all_to_serve(self):
+        addresses = {host.address for host in self._hosts}
+        eventually(lambda: self._balancer.in_rotation() == addresses, what=self._balancer.status)
+        with self._load([Traffic("GET", 20, Http())]) as load:
+            load.wait_for(20)
+
     def unrelated_file(self):
         with suppress(WaitTimeoutError):
             before = self._worker()
@@ -208,14 +272,20 @@ class Trial:
         return self._balancer.ask_haproxy("show info").partition("\nPid: ")[2].partition("\n")[0]
 
     def _deploy_good_release(self):
-        done = self.deploy("v1")
+        self._note_failure(self.deploy("v1"))
+
+    def _note_failure(self, done):
         if done.returncode:
             self._harm["deploy failed"] = done.stderr.splitlines()[-1]
 
-    def deploy(self, release, up_timeout=UP_TIMEOUT, pages=("/",)):
-        """Run the README's command on the first host, with a check for each of `pages`."""
-        checks = *(f"--check={page}" for page in pages), *self._assets_flags
-        flags = *checks, f"--soak={self._soak_seconds}s", f"--up-timeout={up_timeout}s"
+    def deploy(self, release, up_timeout=UP_TIMEOUT, pages=None, ignored=None):
+        """Run the README's command on the first host. `pages` and `ignored` replace those of the row."""
+        checks = (f"--check={page}" for page in pages or [self._row.page])
+        skips = (f"--check-ignore={prefix}" for prefix in (self._ignored if ignored is None else ignored))
+        times = f"--soak={self._soak_seconds}s", f"--up-timeout={up_timeout}s"
+        return self._deploy(release, *checks, "--check-assets", *skips, *times)
+
+    def _deploy(self, release, *flags):
         done = self._hosts[0].run(
             *self._agent, "deploy", "--release", release, *flags, "--", RELEASE_SCRIPT, release
         )
@@ -241,12 +311,15 @@ class Trial:
         for load in self._loads:
             if load.failures:
                 self._harm["requests failed"] = str(load)
-        if closed_streams:
+        if closed_streams and self._case.event not in (Event.OUTAGE, Event.RESTARTS_WITHOUT_AGENTS):
             self._harm["streams closed"] = closed_streams
         if "server ejected" in self._balancer.log():
             self._harm["ejected"] = self._balancer.log().partition("server ejected")[2].splitlines()[0]
         unfinished = self._count_unfinished() - self._unfinished_before
-        if unfinished > (UNFINISHED.get(self._case.event, 0) if self._row.has_database else 0):
+        allowed = UNFINISHED.get(self._case.event, 0) if self._row.has_database else 0
+        if self._row.is_exempt and self._case.event is Event.REDEPLOY:
+            allowed += 1
+        if unfinished > allowed:
             self._harm["unfinished connections"] = unfinished
         if "deploy failed" not in self._harm:  # its host stays drained
             try:

@@ -6,6 +6,9 @@ import re
 import subprocess
 import sys
 
+from msgspec.structs import replace
+
+from lb.certificates.automatic.storage import Storage
 from tests.e2e.https.authority import Authority
 from tests.e2e.https.manual import SHOP
 from tests.support.certificates import ROOT_CA
@@ -42,6 +45,14 @@ class Balancer:
         """Kill gossip-lb, but not HAProxy."""
         self.process.kill()
         self.process.wait()
+
+    def restart_with_renewal_due(self, name: str, options: str) -> None:
+        """Make the certificate of `name` due. A short lifetime would instead expire on a slow machine."""
+        self.kill()
+        storage = Storage(self.host.directory, self.authority.url)
+        record = storage.load(storage.path_of(name))
+        storage.save(name, replace(record, certificate=replace(record.certificate, ordered_at=0, renew_at=0)))
+        self.start(options)
 
     def command(self, words: str) -> str:
         return self.host.sh(f"gossip-lb {words} --config-path {self.config}")

@@ -14,9 +14,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
-from lb.certificates.automatic.storage import Storage
 from tests.applications import busy_server
 from tests.compat.versions import program_of
 from tests.e2e.busy.streams import Streams
@@ -28,13 +26,13 @@ from tests.e2e.https.ordering_balancer import Balancer
 from tests.support.certificates import client_context, issue
 from tests.support.isolation import network_namespace
 from tests.support.load import Http, Load, Traffic
+from tests.support.releases import LAST_RELEASE
 from tests.support.site import APPLICATION_PORT, BALANCER, TIMEOUT
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.timeout(900)]
 
 RENEWALS, STREAMS, PORT = 20, 2000, 8443
-VERSION_0_9_0 = "f37d215"
 CRASHING = (sys.executable, "-P", crashing_balancer.__file__)
 TIMEOUTS = '[lb.haproxy]\nhard_stop_after = "1s"\ntimeout_http_keep_alive = "1h"\n'
 """With the default keep-alive timeout, a stalled client may send a POST while its connection expires."""
@@ -148,11 +146,11 @@ def test_restarted_haproxy_has_the_renewed_certificate_and_takes_the_next(site):
 
 @pytest.mark.needs("history")
 def test_renewals_during_and_after_an_upgrade_are_served(site, tmp_path):
-    shop = Shop(site, program_of(VERSION_0_9_0, tmp_path / "old", "lb"))
+    shop = Shop(site, program_of(LAST_RELEASE, tmp_path / "old", "lb"))
     shop.balancer.program = BALANCER
     shop.balancer.kill_daemon()
     shop.renew(SHOP)
-    shop.balancer.start_daemon()  # reloads HAProxy, because the generated rules have changed
+    shop.balancer.start_daemon()
     shop.wait_until_served()
     with shop.clients():
         shop.renew(API, SHOP)
@@ -174,13 +172,9 @@ def test_ordered_certificates_close_no_stream_at_two_balancers(new_host):
     tls = ssl.create_default_context(cafile=authority.root)
 
     def renew(balancer):
-        """Make the renewal due. A short lifetime would instead expire on a slow machine."""
         served = partial(handshake, balancer.host.address, 443, tls, SHOP)
-        old, storage = served(), Storage(balancer.host.directory, authority.url)
-        balancer.kill()
-        record = storage.load(storage.path_of(SHOP))
-        storage.save(SHOP, replace(record, certificate=replace(record.certificate, ordered_at=0, renew_at=0)))
-        balancer.start(join)
+        old = served()
+        balancer.restart_with_renewal_due(SHOP, join)
         eventually(lambda: served() != old, 120, lambda: balancer.host.log("gossip-lb"), interval=0.5)
         assert old not in [served() for _ in range(5)]
 

@@ -1,6 +1,7 @@
 """With deploy/keepalived, the floating address is on a load balancer that can serve."""
 
 import sys
+import time
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -70,15 +71,43 @@ def status(client, address: str = ADDRESS) -> str:
     return client.sh(f"curl -sSk -m 5 -o /dev/null -w '%{{http_code}}' https://{address}/")
 
 
+def start_pair(balancers, web, sockets: str) -> dict:
+    """Start both load balancers with keepalived, and return the process of each gossip-lb."""
+    daemons = {host: start_balancer(host, web, sockets) for host in balancers}
+    for host, peer in (balancers, balancers[::-1]):
+        eventually(lambda host=host: status(web, host.address) == "200", what=f"{host.name} serves")
+        start_keepalived(host, peer, sockets)
+    return daemons
+
+
+@pytest.mark.soak
+def test_address_stays_in_an_outage_behind_both_load_balancers(new_host, sockets) -> None:
+    """keepalived's checks wait like any request, so they time out on both hosts at first."""
+    web, balancers = new_host("web-1"), [new_host("lb-1"), new_host("lb-2")]
+    (web.directory / "healthz").touch()
+    application = web.start("application", f"{sys.executable} -m http.server 8001")
+    web.start("agent", f"gossip agent --node web-1 --bind {web.address} --service shop=8001")
+    start_pair(balancers, web, sockets)
+
+    def count_moves() -> int:
+        return sum(host.log("keepalived").count("Entering MASTER STATE") for host in balancers)
+
+    time.sleep(10)
+    before = count_moves()
+    for seconds in (60, 3, 10, 20):
+        application.kill()
+        time.sleep(seconds)
+        application = web.start("application", f"{sys.executable} -m http.server 8001")
+        time.sleep(10)
+        assert (count_moves(), status(web)) == (before, "200"), f"after an outage of {seconds} s"
+
+
 def test_address_follows_the_load_balancer_that_can_serve(new_host, sockets) -> None:
     web, balancers = new_host("web-1"), [new_host("lb-1"), new_host("lb-2")]
     (web.directory / "healthz").touch()
     application = web.start("application", f"{sys.executable} -m http.server 8001")
     web.start("agent", f"gossip agent --node web-1 --bind {web.address} --service shop=8001")
-    daemons = {host: start_balancer(host, web, sockets) for host in balancers}
-    for host, peer in (balancers, balancers[::-1]):
-        eventually(lambda host=host: status(web, host.address) == "200", what=f"{host.name} serves")
-        start_keepalived(host, peer, sockets)
+    daemons = start_pair(balancers, web, sockets)
 
     def holders() -> list:
         return [host for host in balancers if has_address(host)]

@@ -1,4 +1,4 @@
-"""A site with automatic certificates is upgraded from 0.5.0, one load balancer at a time."""
+"""A site with automatic certificates is upgraded from the last release, one load balancer at a time."""
 
 import shlex
 
@@ -8,6 +8,7 @@ from tests.compat.versions import program_of
 from tests.e2e.https.authority import Authority
 from tests.e2e.https.manual import API, SHOP
 from tests.e2e.https.ordering_balancer import Balancer, start_application
+from tests.support.releases import LAST_RELEASE
 from tests.support.waiting import eventually
 
 pytestmark = [
@@ -16,12 +17,11 @@ pytestmark = [
     pytest.mark.timeout(300),
 ]
 
-VERSION_0_5_0 = "a4489ae"
 NEW = "new.example.com"
 
 
-def test_upgrade_orders_nothing_keeps_the_redirect_and_works_beside_the_old_version(new_host, tmp_path):
-    program = program_of(VERSION_0_5_0, tmp_path / "old", "lb")
+def test_upgrade_orders_nothing_keeps_the_redirect_and_renews_next_to_the_last_release(new_host, tmp_path):
+    program = program_of(LAST_RELEASE, tmp_path / "old", "lb")
     (tmp_path / "gossip-lb").write_text(f'#!/bin/sh\nexec {shlex.join(program)} "$@"\n')
     (tmp_path / "gossip-lb").chmod(0o755)
     hosts = [new_host("lb-1"), new_host("lb-2")]
@@ -44,6 +44,7 @@ def test_upgrade_orders_nothing_keeps_the_redirect_and_works_beside_the_old_vers
     for balancer in balancers:
         route(balancer, SHOP)
         eventually(lambda balancer=balancer: balancer.get(SHOP) == "200")
+    wait_for_redirect(upgraded, SHOP)
     authority.behave(hang_after="/finalize-order/")
     route(upgraded, SHOP, API)
     eventually(lambda: "hanging" in authority.host.log("gateway"))
@@ -59,13 +60,20 @@ def test_upgrade_orders_nothing_keeps_the_redirect_and_works_beside_the_old_vers
     authority.behave()
     upgraded.host.env["PATH"] = current_path
     upgraded.start(join).wait_until_served(API)
-    wait_for_redirect(upgraded, API)  # 0.5.0 counts as ready
     assert (authority.requests("/order-plz"), authority.issued) == (3, 3)
 
-    authority.resolve(NEW, hosts[1].address)  # each version answers the challenges of the other
-    route(upgraded, SHOP, API, NEW)
-    wait_for_redirect(upgraded, NEW)
-    route(old, SHOP, API)
+    route(old, SHOP, API)  # each version answers the challenges of the other
     old.wait_until_served(API)
+    for balancer in balancers:  # each version learns that the other has its certificate
+        wait_for_redirect(balancer, API)
+    authority.resolve(NEW, hosts[1].address)
+    route(upgraded, SHOP, API, NEW)
+    upgraded.wait_until_served(NEW)
     assert authority.issued == 5
+
+    for balancer, name in ((upgraded, NEW), (old, SHOP)):  # again, the other version gets the challenge
+        serial = balancer.serial(name)
+        balancer.restart_with_renewal_due(name, join)
+        eventually(lambda each=balancer, name=name, serial=serial: each.serial(name) != serial, 120)
+    assert authority.issued == 7
     assert [set(old.host.log(scheme).split()) for scheme in ("http", "https")] == [{"308"}, {"200"}]

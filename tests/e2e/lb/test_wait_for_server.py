@@ -143,7 +143,7 @@ def test_a_start_restores_a_deleted_script(site):
 
 
 def test_check_writes_no_script_and_names_an_haproxy_without_lua(site):
-    balancer = site.add_balancer()
+    balancer = site.add_balancer('[lb]\nwait_for_server = "off"\n')
     # gossip-lb can be ready before HAProxy's master responds.
     eventually(lambda: "worker" in balancer.ask_haproxy("show proc", "m"))
     balancer.settings.write_text(WAITING)

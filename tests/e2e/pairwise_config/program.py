@@ -9,9 +9,10 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
+import tomli_w
+
 from gossip.agent.config.settings import AgentConfig
 from gossip.settings.setting import Declared, Words, settings_of
-from gossip.text.toml_writer import toml_text
 from lb.haproxy.render.renderer import default_template
 from lb.settings.config import LbConfig
 from tests.e2e.pairwise_config.values import KEY
@@ -111,10 +112,10 @@ def command_for(program: str, settings: Settings, folder: Path, rng: Random) -> 
         else:
             files[part][key] = value
     if files["agent"]:
-        (folder / "agent.toml").write_text(toml_text(files["agent"]))
+        (folder / "agent.toml").write_text(tomli_w.dumps(files["agent"]))
         flags["agent"].append(f"--config-file={folder}/agent.toml")
     if files["lb"] and is_lb:
-        (folder / "lb.toml").write_text(toml_text({"lb": files["lb"]}))
+        (folder / "lb.toml").write_text(tomli_w.dumps({"lb": files["lb"]}))
         flags["lb"].append(f"--lb-config={folder}/lb.toml")
     return Command(program, tuple(flags["agent"]), tuple(flags["lb"]), variables)
 

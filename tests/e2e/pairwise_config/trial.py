@@ -172,6 +172,7 @@ class Trial:
     def run(self) -> None:
         """Start, use, reload, stop and restart both programs."""
         self._start_peer()
+        self._start_applications()
         if self._is_user_managed:
             self.target.write_text(user_managed_config(self.lb.settings))
         for is_first in (True, False):
@@ -217,6 +218,12 @@ class Trial:
         flags += [f"-node={host.name}", f"-bind={host.address}", f"-rpc-addr={host.address}:7373"]
         host.start("peer", *program, "agent", *flags)
         eventually(lambda: self._seen(), TIMEOUT, "the peer")
+
+    def _start_applications(self) -> None:
+        """Serve each service that the programs advertise, because it may belong to a backend."""
+        for program in self.programs:
+            for name, address in program.settings.get("agent.services", {}).items():
+                program.host.start(name, sys.executable, "-m", "http.server", address.rpartition(":")[2])
 
     def _seen(self) -> dict[str, str]:
         """Return the status of each member, as the peer sees it."""
@@ -335,7 +342,10 @@ class Trial:
 
             def ask() -> bool:
                 latest[0] = self.lb.ask(*words, codes=(0, 1, 3, 4))
-                return self.lb.code == 0 or "no request to backend api can" in latest[0]  # it has no member
+                lacks_member = re.search(
+                    "no request to backend api can|^CRITICAL: api: no servers", latest[0]
+                )
+                return self.lb.code == 0 or bool(lacks_member)
 
             return ask
 

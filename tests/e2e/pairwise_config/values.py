@@ -14,10 +14,9 @@ import msgspec
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.settings.setting import Declared, settings_of
-from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.render_config import RENDER_ONLY, RenderConfig
 from lb.haproxy.render.values import BALANCE, is_duration
 from lb.settings.config import LbConfig
-from lb.settings.loader import RENDER_ONLY
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 TABLES = {"lb.haproxy", "lb.backend", "lb.https"}

@@ -5,7 +5,6 @@ import time
 
 import pytest
 
-from tests.compat.versions import program_of
 from tests.support.certificates import client_context, issue
 from tests.support.load import (
     HOST_NAME,
@@ -53,7 +52,7 @@ def test_good_release_is_deployed_and_failing_requests_are_reported(site: Site) 
         assert first.deploy("v2", "--check=/healthz").wait(120) == 0, first.deploy_log("v2")
         eventually(lambda: b"v2" in {exchange.body for exchange in load.wait_for(4)})
         assert load.problems == {}
-        second.fail_requests(1)
+        second.fail_requests(0.6)  # a server that fails all requests is ejected
         eventually(lambda: "requests are failing" in balancer.log(), what=balancer.status)
         for attempt in Retry():
             with attempt:
@@ -93,11 +92,8 @@ def test_no_request_gets_503_while_every_worker_is_busy(site: Site, show) -> Non
 
 
 @pytest.mark.soak
-@pytest.mark.needs("history")
-@pytest.mark.parametrize("version", ["2a400aa", "current"])
-def test_paused_host_leaves_rotation(site: Site, show, version: str) -> None:
-    program = BALANCER if version == "current" else program_of(version, site.folder / version, "lb")
-    balancer = start(site, hosts=3, program=program)
+def test_paused_host_leaves_rotation(site: Site, show) -> None:
+    balancer = start(site, hosts=3)
     paused = site.hosts[0]
     with https_load(site, 100, max_stall=REQUEST_TIMEOUT) as load:  # the paused host never responds
         load.wait_for(200)
@@ -105,5 +101,5 @@ def test_paused_host_leaves_rotation(site: Site, show, version: str) -> None:
         paused.daemon.send_signal(signal.SIGSTOP)
         seconds = eventually(lambda: paused.address not in balancer.in_rotation(), interval=0.02)
         later = load.wait_for(500)
-    show(f"{version}: out of rotation after {seconds:.2f} s; {load}, slowest {load.slowest:.1f} s")
+    show(f"out of rotation after {seconds:.2f} s; {load}, slowest {load.slowest:.1f} s")
     assert not any(exchange.problem for exchange in later)

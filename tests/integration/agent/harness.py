@@ -26,15 +26,15 @@ async def running(name: str, host: str, **settings: object) -> AsyncIterator[Age
     The agent declares no member failed unless `detects_failures` is true.
     """
     detects_failures = settings.pop("detects_failures", False)
-    observers = settings.pop("observers", ())
-    panels = settings.pop("panels", ())
     extension = settings.pop("extension", Extension())
+    extension = extension._replace(
+        observers=(*extension.observers, *settings.pop("observers", ())),
+        tasks=(*extension.tasks, *settings.pop("tasks", ())),
+    )
     defaults = {"node_name": name, "bind": f"{host}:0", "rpc_addr": f"{host}:0"}
     config = AgentConfig(**profile.SETTINGS | defaults | settings)
     async with trio.open_nursery() as nursery:
-        agent = await nursery.start(
-            partial(run, config, extension, observers=observers, panels=panels, handle_signals=False)
-        )
+        agent = await nursery.start(partial(run, config, extension, handle_signals=False))
         if detects_failures:
             profile.detect_failures(agent)
         with trio.fail_after(TIMEOUT):

@@ -4,8 +4,6 @@ OLD, NEW = "AAECAwQFBgcICQoLDA0ODw==", "MTIzNDU2Nzg5MDEyMzQ1Ng=="
 
 
 def change(agent):
-    """Install and use the new key; return what the last command printed."""
+    """Install and use the new key."""
     assert agent.run("keys", "-install", NEW).returncode == 0
-    done = agent.run("keys", "-use", NEW)
-    assert done.returncode == 0
-    return done.stdout
+    assert agent.run("keys", "-use", NEW).returncode == 0

@@ -9,7 +9,7 @@ import pytest
 
 from gossip.agent.config.cross_checks import config_warnings
 from gossip.agent.config.settings import AgentConfig, normal_level
-from gossip.agent.config.sources import load_config
+from gossip.agent.config.sources import load_config, validate_config
 from gossip.agent.state.key_file import read_key_file
 from gossip.errors import ConfigError
 from gossip.serving.endpoint import Endpoint, Seed
@@ -148,10 +148,28 @@ def test_key_may_be_in_a_file_or_contain_line_breaks(tmp_path, text):
     assert read_key_file(path).keys == (bytes(range(32)),)
 
 
-def test_a_key_file_that_says_none_counts_as_not_given(tmp_path):
+def test_the_key_none_allows_public_peers_from_every_source(tmp_path):
+    (tmp_path / "key").write_text("none\n")
+    (tmp_path / "agent.toml").write_text('encrypt_key = "none"')
+    for flags, files, environ in (
+        ({"encrypt_key": "none"}, [], {}),
+        ({"encrypt_file": str(tmp_path / "key")}, [], {}),
+        ({}, [tmp_path / "agent.toml"], {}),
+        ({}, [], {"GOSSIP_ENCRYPT": "none"}),
+    ):
+        config = load_config(flags, files, environ)
+        assert (config.secret_key, config.allows_public_peers) == (None, True)
+        assert validate_config(config) == config
+        assert config_warnings(flags, config, environ) == []
+    assert not load().allows_public_peers
+    assert not load(encrypt_key=KEY).allows_public_peers
+
+
+def test_a_key_file_that_says_none_yields_to_another_key(tmp_path):
     path = tmp_path / "key"
     path.write_text("none\n")
-    assert load(encrypt_file=str(path)).secret_key is None
+    (tmp_path / "ring").write_text(json.dumps([KEY]))
+    assert not load(encrypt_file=str(path), keyring_file=str(tmp_path / "ring")).allows_public_peers
     assert load(encrypt_file=str(path), encrypt_key=KEY).secret_key == bytes(range(32))
     path.write_text(KEY)
     assert error_of(encrypt_file=str(path), encrypt_key=KEY) == (

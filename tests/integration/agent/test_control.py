@@ -279,7 +279,7 @@ async def test_agent_serves_routes_added_by_its_host_program(tmp_path):
         agent.routes["GET", "/v1/lb/status"] = echo
 
     path = tmp_path / "c"
-    async with running("a", "127.133.1.1", control=str(path), panels=[add_route]):
+    async with running("a", "127.133.1.1", control=str(path), tasks=[add_route]):
         assert b'"body": ""' in await exchange(path, b"GET /v1/lb/status HTTP/1.1\r\nHost: x\r\n\r\n")
     assert not path.exists()
 

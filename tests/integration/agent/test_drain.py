@@ -7,9 +7,10 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from gossip.agent.agent import Extension
 from gossip.agent.config.settings import LEAVE_TIMEOUT
 from gossip.drain.leave import RESTART_TIME
-from gossip.drain.protocol import CUT, DRAIN, DRAINED, SCRIPT_TIME, TAG
+from gossip.drain.protocol import COVERED, CUT, DRAIN, DRAINED, SCRIPT_TIME, TAG
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import QueryRequest
 from gossip.swim.config import SwimConfig
@@ -140,6 +141,24 @@ async def test_longer_leave_timeout_waits_for_requests_beyond_the_default(autoju
         respond_with(lb, *[CUT + b" 1"] * 12, DRAINED)
         assert 2 * LEAVE_TIMEOUT < await leave(web, lb) < 60
     assert "drained by the load balancers" in logged(caplog)
+
+
+@pytest.mark.parametrize(
+    ("responses", "seconds"),
+    [
+        pytest.param([CUT + b" 1" + COVERED] * 20, 25, id="other servers serve"),
+        pytest.param([CUT + b" 1"] * 20, LEAVE_TIMEOUT, id="only server"),
+        pytest.param([], LEAVE_TIMEOUT, id="no response"),
+        pytest.param([*[CUT + b" 1" + COVERED] * 8, DRAINED], 12, id="the request ends"),
+    ],
+)
+async def test_the_longer_timeout_needs_other_servers(autojump_clock, responses, seconds):
+    async with (
+        running("web", "127.1.40.96", extension=Extension(longer_leave_timeout=25)) as web,
+        running("lb", "127.1.40.97", tags=TAGGED) as lb,
+    ):
+        respond_with(lb, *responses)
+        assert seconds - 0.01 <= await leave(web, lb) < seconds + 2
 
 
 async def test_a_load_balancer_that_leaves_as_well_is_not_waited_for(caplog):

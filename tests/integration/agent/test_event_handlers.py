@@ -5,6 +5,7 @@ import os
 import re
 import signal
 import subprocess
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -23,6 +24,7 @@ from gossip.system.original_environment import HIDDEN_PREFIX
 from gossip.wire.serf_messages import UserEvent
 from tests.integration.agent.harness import eventually, join, running
 from tests.integration.agent.real_serf_harness import serf, serf_agent
+from tests.support import waiting
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import is_alive
 from tests.support.waiting import TIMEOUT
@@ -287,17 +289,26 @@ async def test_script_gets_the_same_input_under_serf_and_gossip(tmp_path):
     assert lines(ours) == lines(theirs)
 
 
-def test_the_script_of_the_howto_keeps_one_file_per_backend(tmp_path):
+def run_howto_script(folder, kind, lines):
+    """Run the manual's handler in `folder`, and return the files that it keeps."""
     howto = ROOT / "docs/howto/event-handlers.md"
     (script,) = re.findall(r"```sh\n(#!/bin/sh.*?)```", howto.read_text(), re.DOTALL)
+    environment = {"PATH": os.environ["PATH"], "SERF_EVENT": kind}
+    subprocess.run(["sh", "-c", script], input=lines, cwd=folder, env=environment, text=True, check=True)
+    return {path.name: path.read_text().strip() for path in (folder / "nodes").iterdir()}
 
-    def run(kind, lines):
-        environment = {"PATH": os.environ["PATH"], "SERF_EVENT": kind}
-        subprocess.run(
-            ["sh", "-c", script], input=lines, cwd=tmp_path, env=environment, text=True, check=True
-        )
-        return {path.name: path.read_text().strip() for path in (tmp_path / "nodes").iterdir()}
 
+@pytest.mark.parametrize("role", ["backend", "spare"])
+@pytest.mark.parametrize("name", ["../precious", "..", ".", "a/b"])
+def test_the_script_of_the_howto_skips_a_name_that_is_a_path(tmp_path, name, role):
+    (tmp_path / "precious").write_text("data")
+    joins = f"web-1\t10.0.0.1\tbackend\trole=backend\n{name}\t10.0.0.2\t{role}\trole={role}\n"
+    assert run_howto_script(tmp_path, "member-join", joins) == {"web-1": "10.0.0.1"}
+    assert (tmp_path / "precious").read_text() == "data"
+
+
+def test_the_script_of_the_howto_keeps_one_file_per_backend(tmp_path):
+    run = partial(run_howto_script, tmp_path)
     joins = "web-1\t10.0.0.1\tbackend\trole=backend\nlb\t10.0.0.9\tlb\trole=lb\n"
     assert run("member-join", joins) == {"web-1": "10.0.0.1"}
     assert run("member-update", "web-1\t10.0.0.1\tspare\trole=spare\n") == {}
@@ -378,7 +389,7 @@ async def test_script_that_starts_while_the_agent_stops_gets_its_input(tmp_path,
 
     monkeypatch.setattr(trio.lowlevel, "open_process", open_and_stop)
     monkeypatch.setenv("PATH", str(tmp_path))  # without `cat`, no process outlives the test
-    background = scripts_module.BackgroundOutput(outlives_agent=True)
+    background = scripts_module.BackgroundOutput(outlives_agent=lambda: True)
     with trio.CancelScope() as agent_scope:
         await scripts_module.run_script("read -r code; exit $code", {}, b"7\n", TIMEOUT, background)
     assert await started[0].wait() == 7
@@ -415,7 +426,7 @@ async def test_output_after_the_agents_exit_goes_to_a_reader_that_keeps_nothing_
     monkeypatch.setenv("GOSSIP_LB_ACME_EAB_KEY", "secret")
     wait = "for _ in $(seq 3000); do [ -e go ] && break; sleep 0.02; done"
     script = f"cd {tmp_path}; (touch begun; {wait}; head -c 200000 /dev/zero && touch printed) {ending}"
-    background = scripts_module.BackgroundOutput(outlives_agent=True)
+    background = scripts_module.BackgroundOutput(outlives_agent=lambda: True)
     try:
         async with trio.open_nursery() as agent:
             await agent.start(background.run)
@@ -426,7 +437,7 @@ async def test_output_after_the_agents_exit_goes_to_a_reader_that_keeps_nothing_
                 await processes[0].wait()
             await trio.testing.wait_all_tasks_blocked()
             agent.cancel_scope.cancel()
-        shell, reader = processes
+        shell, reader, *watchdogs = processes
         proc = Path("/proc", str(reader.pid))
         assert os.getsid(reader.pid) == reader.pid  # Ctrl-C in the agent's terminal does not reach the reader
         assert [str((proc / "fd" / fd).readlink()) for fd in "12"] == [os.devnull] * 2
@@ -435,5 +446,42 @@ async def test_output_after_the_agents_exit_goes_to_a_reader_that_keeps_nothing_
     finally:
         (tmp_path / "go").touch()
     assert (await shell.wait(), reader.wait(TIMEOUT)) == (0, 0)
+    assert [each.wait(TIMEOUT) for each in watchdogs] == [0] * len(messages)
     assert (tmp_path / "printed").exists()
     assert caplog.messages == messages
+
+
+async def leave_running(script, time_limit, begun):
+    """Start `script`, and stop its agent when the file `begun` exists."""
+    background = scripts_module.BackgroundOutput(outlives_agent=lambda: True)
+    async with trio.open_nursery() as agent:
+        agent.start_soon(scripts_module.run_script, script, {}, b"", time_limit, background)
+        await trio.to_thread.run_sync(waiting.eventually, begun.exists)
+        agent.cancel_scope.cancel()
+
+
+async def test_hung_script_that_was_left_running_gets_sigterm_and_then_sigkill(
+    tmp_path, monkeypatch, mock_clock, processes
+):
+    monkeypatch.setattr(scripts_module, "KILL_DELAY", 0)
+    child = "sh -c 'trap \"\" TERM; echo $$ >pid; mv pid begun; exec sleep 100'"
+    await leave_running(f"cd {tmp_path}; {child} & wait", 1, tmp_path / "begun")
+    shell, reader, watchdog = processes
+    assert await shell.wait() == -signal.SIGTERM
+    watchdog.wait(TIMEOUT)
+    reader.wait(TIMEOUT / 2)  # the child has closed the pipe
+
+
+async def test_job_of_a_script_that_was_left_running_continues_when_the_script_ends(
+    tmp_path, mock_clock, processes
+):
+    """The job may be a restarted agent. The script stays a zombie, as in a container without an init."""
+    script = f"cd {tmp_path}; sleep 100 >/dev/null 2>&1 & echo $! >pid; mv pid begun; exec sleep 100"
+    await leave_running(script, 3600, tmp_path / "begun")
+    shell, reader, watchdog = processes
+    job = int((tmp_path / "begun").read_text())
+    os.kill(shell.pid, signal.SIGKILL)
+    assert (watchdog.wait(TIMEOUT), reader.wait(TIMEOUT)) == (0, 0)
+    assert is_alive(job)
+    os.kill(job, signal.SIGKILL)
+    await shell.wait()

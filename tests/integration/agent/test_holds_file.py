@@ -4,6 +4,7 @@ import json
 
 import pytest
 import trio
+from msgspec.structs import replace
 
 from gossip.agent.state.holds_file import holds_path, restore_tags, save_tags
 from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, with_holds
@@ -47,14 +48,20 @@ def test_after_a_reboot_only_a_deploy_whose_command_had_started_remains(path):
     assert read_holds(path) == [RUNNING.in_phase(Phase.FAILED)]
 
 
-def test_releases_baselines_and_the_reason_for_a_failure_survive_a_reboot(path):
+def test_releases_and_the_details_of_a_failure_survive_a_reboot(path):
     tags = with_holds(
-        {"svc.web": "80", "rel.web": "v42", "baseline.web": "+9f04c1 3b7a20"},
-        [WAITING.failed("the command exited with 1")],
+        {"svc.web": "80", "rel.web": "v42"},
+        [replace(WAITING, exempt=("web",)).failed("the command exited with 1")],
     )
     save_tags(path, tags | {"other": "tag"})
     path.write_text(json.dumps(json.loads(path.read_text()) | {"boot": "an earlier boot"}))
     assert restore_tags(path, {"svc.web": "80"}) == tags
+
+
+def test_baseline_that_version_0_12_has_stored_is_dropped(path):
+    saved = json.loads(path.read_text())
+    path.write_text(json.dumps(saved | {"holds": {"rel.web": "v42", "baseline.web": "+9f04c1 3b7a20"}}))
+    assert restore_tags(path, {"svc.web": "80"}) == {"svc.web": "80", "rel.web": "v42"}
 
 
 @pytest.mark.parametrize(

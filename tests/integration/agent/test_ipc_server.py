@@ -111,8 +111,9 @@ async def test_leave_stops_the_agent_even_if_the_response_is_not_read(monkeypatc
         assert a.driver.leave_finished.is_set()
 
 
-async def test_leave_stops_the_agent_even_if_the_client_disconnects():
-    async with running("a", "127.1.21.43") as a:
+async def test_leave_stops_the_agent_even_if_the_client_disconnects(tmp_path):
+    # Over TCP, a client without a token must stay until the agent has looked up its user.
+    async with running("a", "127.1.21.43", rpc_addr=f"unix:{tmp_path}/rpc") as a:
         async with ipc(a) as client:
             await client.send("leave", 2)
         with trio.fail_after(TIMEOUT):

@@ -105,9 +105,12 @@ def compare(name, expected, got):
 
 
 @pytest.mark.system
-async def test_recorded_sessions_get_equivalent_responses():
-    settings = {"tags": {"role": "web", "idx": "1"}, "encrypt_key": KEY}
-    peer_settings = {"tags": {"role": "web"}, "encrypt_key": KEY}
+async def test_recorded_sessions_get_equivalent_responses(tmp_path):
+    keyrings = [tmp_path / "e1.json", tmp_path / "e2.json"]  # a member installs only a key that it can save
+    for keyring in keyrings:
+        keyring.write_text(json.dumps([KEY]))
+    settings = {"tags": {"role": "web", "idx": "1"}, "keyring_file": str(keyrings[0])}
+    peer_settings = {"tags": {"role": "web"}, "keyring_file": str(keyrings[1])}
     held = []
     async with (
         running("e1", "127.1.20.1", **settings) as e1,

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 import pytest
 import trio
 
-from gossip.agent.ipc.connection import peer_uid
+from gossip.agent.ipc.clients import peer_uid
 from gossip.ipc.client import Client, KeyChangeError
 from gossip.ipc.protocol import Command
 from tests.integration.agent.keys_harness import NEW, OLD
@@ -72,7 +72,8 @@ def test_a_refused_client_can_use_its_connection_for_other_commands(cluster):
 def test_key_change_is_hidden_from_the_log_and_event_handlers(cluster, tmp_path):
     seen = tmp_path / "seen"
     handler = f"-event-handler=query=(env; cat) >>{seen}"
-    agent = cluster.start(OURS, "c1", f"-encrypt={OLD}", "-log-level=trace", handler)
+    (tmp_path / "key").write_text(OLD)
+    agent = cluster.start(OURS, "c1", f"-encrypt-file={tmp_path}/key", "-log-level=trace", handler)
     with Client(agent.rpc) as client:
         client.change_key(Command.INSTALL_KEY, NEW)
         assert set(client.change_key(Command.LIST_KEYS).keys) == {OLD, NEW}

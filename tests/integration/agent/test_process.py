@@ -115,6 +115,7 @@ def test_a_port_in_use_is_one_line_and_exit_code_one():
 AT_REST = """
 import sys, trio
 from gossip.agent.config.settings import AgentConfig
+from gossip.agent.agent import Extension
 from gossip.agent.service import run
 
 async def show(agent):
@@ -124,7 +125,7 @@ async def show(agent):
 
 async def main():
     config = AgentConfig(node_name="a", bind="{host}:0", rpc_addr="{host}:0", profile="local")
-    await run(config, panels=(show,))
+    await run(config, Extension(tasks=(show,)))
 
 trio.run(main)
 """

@@ -12,6 +12,7 @@ from functools import partial
 import pytest
 import trio
 
+from gossip.agent.agent import Extension
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.flight_recorder import DUMP_PATH
 from gossip.agent.service import run
@@ -157,7 +158,7 @@ async def test_core_bug_in_a_background_task_dumps_once_and_the_agent_continues(
         await trio.lowlevel.checkpoint()
         agent.driver.apply(lambda node, now: node.begin_leave(now))
 
-    settings = {"record": True, "record_dir": str(tmp_path), "panels": [trigger]}
+    settings = {"record": True, "record_dir": str(tmp_path), "tasks": [trigger]}
     async with running("a", "127.133.2.10", **settings) as a:
         await eventually(lambda: "recording written" in caplog.text and len(starts) > 3, "a file")
         assert statuses(a) == {"a": "alive"}
@@ -181,7 +182,7 @@ async def test_an_agent_that_ends_with_a_bug_leaves_a_recording_that_shows_it(tm
         node_name="a", bind="127.133.2.8:0", rpc_addr="", record=True, record_dir=str(tmp_path)
     )
     with pytest.raises(ExceptionGroup) as caught, trio.fail_after(TIMEOUT):
-        await run(settings, panels=[trigger], handle_signals=False)
+        await run(settings, Extension(tasks=[trigger]), handle_signals=False)
     assert caught.group_contains(BugError)
     (path,) = tmp_path.glob("*.recording")
     replay = Replay(decode_recording(path.read_bytes()))

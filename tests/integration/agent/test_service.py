@@ -13,9 +13,10 @@ import pytest
 import trio
 
 from gossip.agent import service, startup, supervise
+from gossip.agent.agent import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE, Extension
 from gossip.agent.config.settings import LEAVE_TIMEOUT, AgentConfig
 from gossip.agent.node import join as joining
-from gossip.agent.service import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE, main, run
+from gossip.agent.service import main, run
 from gossip.errors import ConfigError, StartError
 from gossip.serf.effects import JoinEnded
 from gossip.serf.node import SerfNode
@@ -33,10 +34,10 @@ def config(name, host, **settings):
     )
 
 
-async def exit_code_of(settings, **options):
+async def exit_code_of(settings, *tasks):
     """Run an agent to its end and return its exit code."""
     with trio.fail_after(TIMEOUT):
-        return await run(settings, handle_signals=False, **options)
+        return await run(settings, Extension(tasks=tasks), handle_signals=False)
 
 
 def messages(caplog, level=logging.INFO):
@@ -285,7 +286,7 @@ async def test_a_requested_leave_ends_the_agent_with_success():
         agent.request_leave()
         await trio.lowlevel.checkpoint()
 
-    assert await exit_code_of(config("a", "127.1.30.15"), panels=(leave,)) == EXIT_LEFT
+    assert await exit_code_of(config("a", "127.1.30.15"), leave) == EXIT_LEFT
 
 
 async def test_the_drain_comes_between_the_intent_and_the_leave_broadcast():
@@ -332,7 +333,7 @@ async def test_background_tasks_run_as_long_as_the_agent():
         finally:
             ended.append(agent.driver.node.name)
 
-    assert await exit_code_of(config("a", "127.1.30.20"), panels=(task,)) == EXIT_LEFT
+    assert await exit_code_of(config("a", "127.1.30.20"), task) == EXIT_LEFT
     assert ended == ["a"]
 
 
@@ -347,7 +348,7 @@ async def test_failed_background_task_is_restarted(caplog, monkeypatch):
                 raise ZeroDivisionError
         await trio.sleep_forever()
 
-    async with running("a", "127.1.30.23", panels=(fragile,)) as a:
+    async with running("a", "127.1.30.23", tasks=(fragile,)) as a:
         await eventually(lambda: len(starts) == 3, "the third start")
         assert statuses(a) == {"a": "alive"}
     (line,) = [record for record in caplog.records if record.levelno == logging.ERROR]
@@ -391,7 +392,7 @@ async def test_config_error_in_a_background_task_stops_the_agent(error):
             raise error
 
     with pytest.raises(type(error), match=str(error)):
-        await exit_code_of(config("a", "127.1.30.24"), panels=(refuse,))
+        await exit_code_of(config("a", "127.1.30.24"), refuse)
 
 
 async def test_exception_in_an_observer_is_logged_and_the_agent_continues(caplog):
@@ -427,7 +428,7 @@ async def signalled(*numbers, reload=None, task=None, **settings):
             await task(agent)
 
     with trio.fail_after(TIMEOUT):
-        return await run(config("a", "127.1.30.21", **settings), reload=reload, panels=(send,))
+        return await run(config("a", "127.1.30.21", **settings), Extension(reload=reload, tasks=(send,)))
 
 
 async def hold_and_signal(agent, *numbers):
@@ -447,7 +448,7 @@ async def test_signals_within_a_second_are_one_signal(caplog, monkeypatch):
         (await hold_and_signal(agent, signal.SIGTERM, signal.SIGTERM, signal.SIGINT)).set()
 
     with trio.fail_after(TIMEOUT):
-        assert await run(config("a", "127.1.30.22"), panels=(send,)) == EXIT_LEFT
+        assert await run(config("a", "127.1.30.22"), Extension(tasks=(send,))) == EXIT_LEFT
     assert "member left" in messages(caplog)
 
 
@@ -458,7 +459,7 @@ async def test_a_signal_after_more_than_a_second_exits_at_once(caplog, monkeypat
         await hold_and_signal(agent, signal.SIGTERM, signal.SIGINT)
 
     with trio.fail_after(TIMEOUT):
-        assert await run(config("a", "127.1.30.22"), panels=(send,)) == EXIT_FAILED
+        assert await run(config("a", "127.1.30.22"), Extension(tasks=(send,))) == EXIT_FAILED
     assert "member left" not in messages(caplog)
     assert "second signal: exiting without leaving" in messages(caplog)
 
@@ -469,7 +470,7 @@ async def test_one_signal_ends_an_agent_that_has_left_already():
         os.kill(os.getpid(), signal.SIGTERM)
 
     with trio.fail_after(TIMEOUT):
-        assert await run(config("a", "127.1.30.22"), panels=(leave_and_send,)) == EXIT_LEFT
+        assert await run(config("a", "127.1.30.22"), Extension(tasks=(leave_and_send,))) == EXIT_LEFT
 
 
 async def test_sighup_reloads_tags_and_log_level():
@@ -610,11 +611,12 @@ def test_main_runs_an_agent_until_a_signal_and_logs_to_stderr(tmp_path, capsys, 
     assert all(line.startswith("ts=") for line in lines)
 
 
-def test_main_refuses_a_variable_that_sets_nothing(tmp_path, capsys, monkeypatch):
-    monkeypatch.setenv("GOSSIP_TAGZ", "a=1")
+def test_main_refuses_an_invalid_variable_in_one_line(tmp_path, capsys, monkeypatch):
+    monkeypatch.setenv("GOSSIP_LEAVE_TIMEOUT", "soon")
     assert main(overrides(tmp_path)) == EXIT_USAGE
-    expected = "environment variable GOSSIP_TAGZ sets nothing (did you mean GOSSIP_TAGS?)"
-    assert capsys.readouterr().err == f"gossip agent: {expected}\n"
+    (line,) = capsys.readouterr().err.splitlines()
+    assert line.startswith("gossip agent: ")
+    assert "GOSSIP_LEAVE_TIMEOUT" in line
 
 
 def test_an_interrupt_before_the_agent_runs_is_a_failure_without_a_traceback(tmp_path, monkeypatch, capsys):

@@ -290,7 +290,7 @@ async def test_file_that_was_unwritable_at_the_start_is_written_later(path, monk
     os_open, errors = os.open, [PermissionError(errno.EACCES, "Permission denied")]
 
     def fail_once(name, *arguments, **options):
-        if name == path and errors:
+        if name == path.name and errors:
             raise errors.pop()
         return os_open(name, *arguments, **options)
 
@@ -402,10 +402,10 @@ async def test_unwritable_snapshot_is_still_read(path, monkeypatch, caplog, numb
     begins(path, b"alive: x 10.0.0.1:7946\n")
     real = os.open
 
-    def read_only(name, flags, *mode):
-        if name == path and flags & os.O_RDWR:
+    def read_only(name, flags, *mode, **options):
+        if name == path.name and flags & os.O_RDWR:
             raise OSError(number, os.strerror(number))
-        return real(name, flags, *mode)
+        return real(name, flags, *mode, **options)
 
     monkeypatch.setattr(module, "REWRITE_INTERVAL", 0.1)
     with monkeypatch.context() as patches:

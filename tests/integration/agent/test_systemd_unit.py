@@ -40,15 +40,28 @@ def pass_key(folder, key):
     credential.chmod(0o400)
 
 
-def test_key_changes_survive_restarts_until_the_key_file_changes(cluster, tmp_path, unit):
-    def keys_after_start_with(key):
-        cluster.stop()
-        pass_key(tmp_path, key)
-        with Client(cluster.start(OURS, "c1").rpc) as client:
-            return set(client.change_key(Command.LIST_KEYS).keys)
+@pytest.fixture
+def keys_after_start_with(cluster, tmp_path, unit):
+    """A function that restarts the agent with a key file, and returns its keys. None deletes the file."""
 
+    def restart(key):
+        cluster.stop()
+        file = tmp_path / "gossip.key"
+        if key is None:
+            file.unlink()
+        elif not file.exists() or file.read_text() != key:
+            file.write_text(key)
+        pass_key(tmp_path, key or "none")
+        with Client(cluster.start(OURS, "c1").rpc) as client:
+            is_encrypted = client.stats()["serf"]["encrypted"] == "true"
+            return set(client.change_key(Command.LIST_KEYS).keys) if is_encrypted else set()
+
+    return restart
+
+
+def test_key_changes_survive_restarts_until_the_key_file_changes(cluster, tmp_path, keys_after_start_with):
     assert keys_after_start_with(OLD) == {OLD}
-    assert "restart" not in change(cluster.all[-1])
+    change(cluster.all[-1])
     assert (tmp_path / "keyring.json").stat().st_mode & 0o777 == 0o600
     assert keys_after_start_with(OLD) == {OLD, NEW}
     assert cluster.all[-1].run("keys", "-remove", OLD).returncode == 0  # so the primary key is the new one
@@ -56,11 +69,34 @@ def test_key_changes_survive_restarts_until_the_key_file_changes(cluster, tmp_pa
     assert keys_after_start_with(OLD) == {OLD}
 
 
-def test_a_keyring_that_cannot_be_saved_is_reported(cluster, tmp_path, unit):
-    pass_key(tmp_path, OLD)
-    agent = cluster.start(OURS, "c1")
+def test_a_missing_key_file_keeps_the_keys_and_only_none_turns_encryption_off(cluster, keys_after_start_with):
+    assert keys_after_start_with(OLD) == keys_after_start_with(None) == {OLD}
+    assert "no key is configured: using the saved keyring" in cluster.all[-1].log.read_text()
+    assert keys_after_start_with(OLD) == {OLD}
+    change(cluster.all[-1])
+    assert keys_after_start_with(None) == keys_after_start_with(OLD) == {OLD, NEW}
+    assert keys_after_start_with("none") == keys_after_start_with(None) == set()
+
+
+def test_a_key_file_that_was_written_before_a_key_change_does_not_undo_it(
+    cluster, tmp_path, keys_after_start_with
+):
+    keys_after_start_with(OLD)
+    (tmp_path / "gossip.key").write_text(THIRD)
+    change(cluster.all[-1])
+    assert keys_after_start_with(THIRD) == {OLD, NEW}
+
+
+def test_a_change_that_cannot_be_saved_is_rejected(cluster, tmp_path, keys_after_start_with):
+    keys_after_start_with(OLD)
+    (tmp_path / "keyring.json").unlink()
     (tmp_path / "keyring.json").mkdir()
-    assert "changed until a restart" in change(agent)
+    done = cluster.all[-1].run("keys", "-install", NEW)
+    assert (done.returncode, f"cannot save this change in {tmp_path}/keyring.json" in done.stdout) == (
+        1,
+        True,
+    )
+    assert NEW not in cluster.all[-1].run("keys", "-list").stdout
 
 
 @pytest.mark.parametrize("content", ["", "[]", '{"configured_sha256": "", "keys": ["?"]}'])
@@ -84,6 +120,12 @@ def test_a_dangling_key_link_is_an_error_but_a_missing_key_is_not(tmp_path, unit
     (tmp_path / "gossip.key").symlink_to("nowhere")
     with pytest.raises(ConfigError, match="dangling link"):
         load_config({}, [], unit)
+
+
+def test_only_a_key_file_that_says_none_allows_public_peers_and_a_missing_one_does_not(tmp_path, unit):
+    assert not load_config({}, [], unit).allows_public_peers
+    (tmp_path / "gossip.key").write_text("none")
+    assert load_config({}, [], unit).allows_public_peers
 
 
 def test_a_systemd_without_credentials_is_named(unit):

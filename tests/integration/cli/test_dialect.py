@@ -3,6 +3,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gossip.cli.commands.event import event
+from gossip.cli.commands.query import query
 from gossip.cli.go_flags import PayloadCommand, SerfCommand
 
 
@@ -119,7 +121,14 @@ def send(name, payload, rpc_addr, coalesce):
     ("line", "expected"),
     [
         ("name --- -rpc-addr a", ("name", "---", "a", True)),
-        ("name -rpc-addr a -x=1", ("name", "-x=1", "a", True)),
+        ("name -rpc-addr a -1", ("name", "-1", "a", True)),
+        ("name -.5", ("name", "-.5", "", True)),
+        ("name xrpc-addr", ("name", "xrpc-addr", "", True)),
+        ("name -", ("name", "-", "", True)),
+        ("name -----BEGIN", ("name", "-----BEGIN", "", True)),
+        ("name -- --force", ("name", "--force", "", True)),
+        ("-- name -x=1", ("name", "-x=1", "", True)),
+        ("name -- \N{EM DASH}and", ("name", "\N{EM DASH}and", "", True)),
         ("name text -coalesce=false", ("name", "text", "", False)),
         ("name --no-coalesce", ("name", "", "", False)),
         ("name --rpc-addr=a text", ("name", "text", "a", True)),
@@ -130,10 +139,33 @@ def test_payload_may_begin_with_a_dash_and_known_flags_stay_flags(line, expected
     assert send.main(line.split(), standalone_mode=False) == expected
 
 
-@pytest.mark.parametrize("line", ["--typo name", "name text --typo", "name --typo text", "name -x --typo"])
+@pytest.mark.parametrize("line", ["--typo name", "name text --typo", "name --typo text", "name -1 --typo"])
 def test_unknown_flag_that_cannot_be_the_payload_is_named(line):
     with pytest.raises(click.UsageError, match="--typo"):
         send.main(line.split(), standalone_mode=False)
+
+
+@pytest.mark.parametrize(
+    "typo",
+    [
+        "--nodes=web-1",
+        "-nodes=web-1",
+        "---node=web-1",
+        "--node web-1",
+        "--node:web-1",
+        "--web",
+        "-x",
+        "--\N{CYRILLIC SMALL LETTER EN}ode=web-1",
+        "\N{EN DASH}node=web-1",
+        "\N{EM DASH}node=web-1",
+    ],
+)
+@pytest.mark.parametrize("command", [event, query])
+def test_mistyped_flag_is_not_sent_as_the_payload(command, typo):
+    with pytest.raises(
+        click.UsageError, match=r"^unknown flag .*: if this is the payload, put -- before it$"
+    ):
+        command.make_context(command.name, ["restart", typo])
 
 
 WORDS = st.text(alphabet="-=rpcadtg detailed", max_size=12) | st.sampled_from(

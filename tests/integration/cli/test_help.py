@@ -106,7 +106,7 @@ def test_irrelevant_flags_are_hidden_but_accepted(command, help_of, tmp_path):
     text = help_of(f"gossip-lb {command}")
     assert "--config-path" in text
     assert "--listen" not in text
-    words = [command, f"--config-path={tmp_path}/haproxy.cfg", "--listen=127.0.0.1:80", "--join-wait=1s"]
+    words = [command, f"--config-path={tmp_path}/haproxy.cfg", "--listen=127.0.0.1:80", "--mode=reload"]
     assert PROGRAMS["gossip-lb"].run(words) == 1  # nothing to do; a rejected flag would give 2
 
 

@@ -3,6 +3,7 @@
 import gzip
 import itertools
 import re
+import socket
 from contextlib import ExitStack, suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer, ThreadingHTTPServer
 from threading import Event, Thread
@@ -13,14 +14,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.deploy.host import CheckScope, ProbeResult
-from gossip.deploy.page_rules import baseline_of, coverage, judge, no_asset_warnings
+from gossip.deploy.page_report import coverage, no_asset_warnings
+from gossip.deploy.skips import NO_SKIPS, Skips
 from gossip.deploy_host.http_response import MAX_PAGE_BYTES, parse_response
-from gossip.deploy_host.page_assets import find_links
+from gossip.deploy_host.page_assets import MAX_URLS, find_links
 from gossip.deploy_host.page_check import MAX_ASSETS
 from gossip.deploy_host.redirects import MAX_REDIRECTS
 from gossip.deploy_host.service_probe import probe
-from gossip.drain.baselines import NO_BASELINE
-from gossip.system.http_check import CheckRequest
+from gossip.drain.hold_query import PathRoute
+from gossip.system.http_check import CheckRequest, read_status
 from tests.support.isolation import free_block
 from tests.support.waiting import TIMEOUT, Retry
 
@@ -72,24 +74,20 @@ def server():
 def load(server):
     """Serve `pages`, and load their home page. "*" stands for all other paths."""
 
-    def run(pages, scope=ASSETS, url="http://shop/", headers=()):
+    def run(pages, scope=ASSETS, url="http://shop/", headers=(), skips=NO_SKIPS):
         server.pages, server.paths = pages, []
-        return probe(server.server_address, url, dict(headers), 60, scope=scope)
+        return probe(server.server_address, url, dict(headers), 60, scope=scope, skips=skips)
 
     return run
 
 
 @pytest.fixture
 def check(load):
-    """Judge the home page of `pages`, by the `previous` release's pages if there are any."""
+    """Like `load`, but return only the problem and the warning."""
 
-    def run(pages, scope=ASSETS, previous=None, **options):
-        baseline = baseline_of(load(previous, scope, **options).page) if previous else NO_BASELINE
+    def run(pages, scope=ASSETS, **options):
         result = load(pages, scope, **options)
-        if result.page is None:
-            return result
-        problem, warning = judge(result.page, baseline, needs_assets=scope is ASSETS)
-        return ProbeResult(problem, warning or result.warning)
+        return ProbeResult(result.problem, result.warning)
 
     return run
 
@@ -164,7 +162,6 @@ def test_failed_request_that_was_sent_alone_gets_no_second_chance(check):
     assert "returns 500" in check({"/": to("/a"), "/a": in_turn(response(500), OK)}).problem
 
 
-WORKS = {"/": OK}
 TO_HTTPS = {"/": to("https://shop/")}
 EXTERNAL_LOGIN = {"*": to("/auth?next=1")}
 GROWING = {f"{'/git' * n}/": to(f"{'/git' * (n + 1)}/") for n in range(30)}
@@ -173,38 +170,102 @@ FAULTS = {
     "https": TO_HTTPS,
     "other path": EXTERNAL_LOGIN,
     "growing": GROWING,
+    "late": {"/": to("/a"), "/a": to("/b"), "/b": to("/b")},
     "error": {"/": to("/login"), "/login": response(500)},
 }
 OVER_HTTPS = {"x-forwarded-proto": "https"}
 
 
-def test_endless_redirect_to_https_fails_if_the_site_has_https_or_the_assets_are_needed(check):
-    assert "must trust X-Forwarded-Proto" in check(TO_HTTPS, REDIRECTS, WORKS).warning
-    assert "loop" in check(TO_HTTPS, REDIRECTS, WORKS, headers=OVER_HTTPS).problem
-    assert "loop" in check(TO_HTTPS, ASSETS).problem
-
-
-@pytest.mark.parametrize(
-    ("scope", "tolerated"), [(REDIRECTS, {"https", "other path", "growing"}), (ASSETS, {"growing"})]
-)
-def test_without_a_previous_release_only_a_loop_that_visitors_may_not_meet_passes(check, scope, tolerated):
-    results = {name: check(pages, scope, headers=OVER_HTTPS) for name, pages in FAULTS.items()}
-    assert {name for name, result in results.items() if not result.problem} == tolerated
-    assert all("only the first status was checked" in results[name].warning for name in tolerated)
+def test_endless_redirect_to_https_names_the_header_to_trust(check):
+    assert "must trust X-Forwarded-Proto" in check(TO_HTTPS, REDIRECTS).problem
 
 
 @pytest.mark.parametrize("scope", [REDIRECTS, ASSETS])
-@pytest.mark.parametrize("fault", FAULTS)
-def test_fault_fails_if_the_previous_release_worked_and_warns_if_that_had_it_too(check, scope, fault):
-    pages = FAULTS[fault]
-    assert check(pages, scope, WORKS, headers=OVER_HTTPS).problem
-    problem, warning, *_ = check(pages, scope, pages, headers=OVER_HTTPS)
-    assert (problem, "as with the previous release" in warning) == ("", True)
+@pytest.mark.parametrize("headers", [{}, OVER_HTTPS])
+@pytest.mark.parametrize(
+    ("fault", "prefix"),
+    [
+        ("loop", "/"),
+        ("https", "/"),
+        ("other path", "/auth"),
+        ("growing", "/git/"),
+        ("error", "/login"),
+        ("late", "/b"),
+    ],
+)
+def test_faulty_redirect_fails_and_passes_with_the_prefix_that_it_names(load, scope, headers, fault, prefix):
+    result = load(FAULTS[fault], scope, headers=headers)
+    assert (bool(result.problem), result.ignorable) == (True, (prefix,))
+    result = load(FAULTS[fault], scope, headers=headers, skips=Skips(result.ignorable))
+    assert (result.problem, result.warning) == ("", "")
+    assert coverage(result.page, needs_assets=False).startswith("only the first status of /, but not 1 path")
 
 
-@pytest.mark.parametrize("fault", ["loop", "https", "error"])
-def test_fault_of_the_previous_release_excuses_no_other_kind(check, fault):
-    assert check(FAULTS[fault], ASSETS, EXTERNAL_LOGIN, headers=OVER_HTTPS).problem
+def scripts(*paths):
+    return page("".join(f"<script src={path}></script>" for path in paths))
+
+
+def test_missing_files_fail_and_pass_with_the_prefixes_that_they_name(load, server):
+    pages = {"/": scripts("/s/a.js", "/s/b.js?v=1", "/c.js"), "/s/a.js": OK, "/c.js": to("/gone.js")}
+    assert (prefixes := load(pages).ignorable) == ("/c.js", "/s/b.js")
+    assert (load(pages, skips=Skips(prefixes)).problem, server.paths) == ("", ["/", "/s/a.js"])
+
+
+STATIC_ELSEWHERE = Skips(routes=(PathRoute("/static", is_own=False),))
+
+
+@pytest.mark.parametrize(
+    "pages",
+    [
+        {"/": scripts("/static/a.js")},
+        {"/": scripts("static/a.js")},
+        {"/": scripts("/a.js"), "/a.js": to("/static/a.js")},
+        {"/": to("/static/a.js")},
+    ],
+)
+def test_path_of_another_backend_is_not_requested_and_the_check_says_so(load, server, pages):
+    result = load(pages, skips=STATIC_ELSEWHERE)
+    assert (result.problem, result.warning, "/static/a.js" in server.paths) == ("", "", False)
+    assert coverage(result.page, needs_assets=True).endswith("to another backend, such as /static/a.js")
+
+
+@pytest.mark.parametrize(
+    ("home", "passes"),
+    [
+        (scripts("/a.js"), True),
+        (page("<base href=/><script src=a.js></script>"), True),
+        (to("http://shop/a.js"), True),
+        (scripts("a.js"), False),
+        (to("a.js"), False),
+    ],
+)
+def test_relative_link_behind_a_stripped_prefix_is_checked(load, home, passes):
+    skips = Skips(routes=(PathRoute("/git", is_own=True), PathRoute("", is_own=False)))
+    assert (not load({"/": home, "/a.js": response(500)}, skips=skips).problem) is passes
+
+
+def test_skipped_files_do_not_use_up_the_limit_on_files(load):
+    pages = {"/": scripts(*(f"/static/{n}" for n in range(MAX_ASSETS)), "/a.js")}
+    assert load(pages, skips=STATIC_ELSEWHERE).ignorable == ("/a.js",)
+
+
+def test_page_with_30000_imports_has_only_a_limited_number_resolved():
+    imports = ", ".join(f'"m{n}": "/{n}"' for n in range(30000))
+    statements = "".join(f"import 'm{n}';import '/x{n}';" for n in range(15000))
+    html = f'<script type=importmap>{{"imports": {{{imports}}}}}</script>'
+    html += f"<script type=module>{statements}</script>"
+    assert len(find_links(PAGE_REQUEST, html)[0]) == MAX_URLS
+
+
+def test_timeout_applies_to_the_whole_header_and_not_to_each_line(monkeypatch):
+    monkeypatch.setattr("gossip.system.http_check.monotonic", itertools.count(step=40).__next__)
+    monkeypatch.setattr("gossip.system.http_check.READ_SIZE", 1)
+    client, application = socket.socketpair()
+    with client, application:
+        client.settimeout(100)
+        application.sendall(OK)
+        with pytest.raises(TimeoutError):
+            read_status(client)
 
 
 @pytest.mark.parametrize(
@@ -256,8 +317,7 @@ ENCODED_PAGES = {
     "chunks": page(f"3\r\n<sc\r\n1b\r\n{SCRIPT[3:]}\r\n0\r\n\r\n", "Transfer-Encoding: chunked"),
     "early hints": response(103) + page(SCRIPT),
     "header": page(SCRIPT.encode("latin-1"), charset="charset=ISO-8859-1"),
-    "meta": page(f'<meta charset="latin1">{SCRIPT}'.encode("latin-1")),
-    "mark": page(SCRIPT.encode("utf-16")),
+    "quoted": page(SCRIPT.encode("utf-16"), charset='CHARSET="UTF-16"'),
     "mark against header": page(SCRIPT.encode("utf-8-sig"), charset="charset=ISO-8859-1"),
     "identity": page(SCRIPT, "Content-Encoding: identity"),
     "unknown charset": page(SCRIPT, charset="charset=hex"),
@@ -271,6 +331,11 @@ ENCODED_PAGES = {
 @pytest.mark.parametrize("encoding", ENCODED_PAGES)
 def test_assets_are_found_in_any_encoding(check, encoding):
     assert check({"/": ENCODED_PAGES[encoding]}).problem.endswith(f"/%C3%A9.js, which returns 404{HOST_NOTE}")
+
+
+def test_only_a_link_that_cannot_be_decoded_is_left_out(load):
+    html = f'<meta charset="latin1">{SCRIPT}<script src=/a.js></script>'
+    assert load({"/": page(html.encode("latin-1"))}).ignorable == ("/a.js",)
 
 
 def test_page_of_exactly_2_mib_is_read_to_its_end():
@@ -346,7 +411,7 @@ def test_asset_with_the_scheme_of_its_page_is_requested_with_the_same_headers():
 def test_no_link_changes_the_host_or_breaks_the_request_line(parts):
     links, other_hosts = find_links(PAGE_REQUEST, f'<script src="{"".join(parts)}"></script>')
     assert all(re.fullmatch(r"[\w.:-]+", host, re.ASCII) for host in other_hosts)
-    for request, _ in links:
+    for request, *_ in links:
         assert request.headers["Host"] == "shop"
         assert request.path.startswith("/")
         assert all("!" <= character <= "~" for character in request.path)
@@ -364,6 +429,13 @@ CONTENT_TYPES = [
     ("<link rel=modulepreload href=/a>", ["Content-Type: text/plain"], False),
     ("<script src=/a></script>", ["Content-Type: text/plain"], True),
     ("<script src=/a></script>", ["Content-Type: text/plain", NOSNIFF], False),
+    ("<script src=/a></script>", ["Content-Type: text/plain", f"{NOSNIFF} , nosniff"], False),
+    ("<script src=/a></script>", ["Content-Type: text/plain", "X-Content-Type-Options: x, nosniff"], True),
+    *(
+        ("<script src=/a></script>", [f"Content-Type: {blocked}"], False)
+        for blocked in ("video/mp2t", "audio/mpeg", "image/png", "text/csv")
+    ),
+    (STYLE, ["Content-Type: text/csv"], True),
     (STANDARD + STYLE, ["Content-Type: text/plain"], False),
     (f"\n<!-- a comment -->{STANDARD}{STYLE}", ["Content-Type: text/plain"], False),
     (STANDARD + STYLE, ["Content-Type: text/css", NOSNIFF], True),
@@ -416,10 +488,6 @@ def test_loop_between_http_and_https_is_no_endless_redirect_to_https(check):
     assert "in a loop at / for the Host" in check({"/": there_and_back}, REDIRECTS).problem
 
 
-def test_tolerated_redirect_to_https_covers_only_the_first_status(load):
-    assert coverage(load(TO_HTTPS, REDIRECTS).page, needs_assets=False) == "only the first status of /"
-
-
 @pytest.mark.parametrize("empty", [response(204, NOSNIFF), response(200, "Content-Length: 0", NOSNIFF)])
 def test_empty_file_may_have_any_content_type_unless_it_is_a_module(check, empty):
     assert check({"/": page(STANDARD + STYLE), "/a": empty}) == ProbeResult()
@@ -434,7 +502,7 @@ def test_assets_are_requested_together_and_alone_if_that_is_rejected(check, serv
 
 
 @pytest.mark.parametrize("files", ["a", "ab"], ids=["alone", "together"])
-def test_file_that_hangs_is_named_and_is_no_fault_that_a_release_could_excuse(monkeypatch, files):
+def test_file_that_hangs_is_named(monkeypatch, files):
     monkeypatch.setattr("gossip.deploy_host.service_probe.RESPONSE_TIMEOUT", 0.2)
     has_ended = Event()
     with ThreadingHTTPServer((f"{free_block()}.1", 0), Handler) as server, ExitStack() as stack:

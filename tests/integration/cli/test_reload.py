@@ -1,10 +1,8 @@
 """`gossip reload` waits for the result, and a rejection stays visible until a reload succeeds."""
 
 import json
-import os
 import re
 import shlex
-import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -17,7 +15,6 @@ from tests.support.agents import OURS
 from tests.support.http_client import urlopen
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import HOST, free_port
-from tests.support.waiting import eventually
 
 
 @pytest.fixture
@@ -91,15 +88,12 @@ def test_an_unreadable_settings_directory_is_a_warning(tmp_path):
     assert warning.startswith(f"cannot read the settings in {tmp_path}/loop")
 
 
-def systemctl_reload(runtime: Path, pid: int) -> int:
+def systemctl_reload(runtime: Path) -> int:
     """Run the ``ExecReload`` lines of the agent's unit, and return the last exit code."""
     unit = (ROOT / "deploy/systemd/gossip-agent.service").read_text()
     unit = unit.replace("%t/%N", str(runtime)).replace("/usr/bin/gossip", f"{sys.executable} -m gossip")
-    environ = {**os.environ, "MAINPID": str(pid)}
     commands = map(shlex.split, re.findall(r"^ExecReload=(.*)", unit, re.MULTILINE))
-    return [subprocess.run(command, env=environ, cwd=ROOT, check=False).returncode for command in commands][
-        -1
-    ]
+    return [subprocess.run(command, cwd=ROOT, check=False).returncode for command in commands][-1]
 
 
 def test_the_unit_gets_the_result_although_the_rpc_address_needs_a_token(
@@ -110,12 +104,6 @@ def test_the_unit_gets_the_result_although_the_rpc_address_needs_a_token(
     agent = cluster.start(OURS, "a", reply=lambda _: (tmp_path / "rpc").exists())
     assert "Authentication required" in agent.run("reload").stderr
     assert "Authentication required" in agent.run("info", f"--rpc-addr=unix:{tmp_path}/rpc").stderr
-    assert systemctl_reload(tmp_path, agent.process.pid) == 0
+    assert systemctl_reload(tmp_path) == 0
     settings.write_text("rpc_auth = ")
-    assert systemctl_reload(tmp_path, agent.process.pid) == 2
-
-
-def test_the_unit_signals_an_older_agent(tmp_path):
-    with subprocess.Popen(["sleep", "60"]) as older:
-        assert systemctl_reload(tmp_path, older.pid) == 0
-        eventually(lambda: older.poll() == -signal.SIGHUP)
+    assert systemctl_reload(tmp_path) == 2

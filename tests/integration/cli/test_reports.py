@@ -47,7 +47,7 @@ class Agent:
         self.queries.append(query)
         payload = encode_health([HealthLine(Severity.OK, "shop")])
         if query.payload == FACTS:
-            payload = encode_facts(["9 responses/s"])
+            payload = encode_facts(["9 responses/s"], "4xx rose")
         yield from (QueryRecord("ack", name) for name in self.acks)
         yield from (QueryRecord("response", each.name, payload) for each in self.balancers)
         yield QueryRecord("done")
@@ -60,7 +60,9 @@ def agent(capsys):
 
 def test_status_shows_the_notes_and_the_recent_traffic(agent):
     text = agent.output("status")
-    assert text.startswith("OK: shop\naccording to lb\nnote: a cause\n\nrecent traffic\n  9 responses/s\n")
+    assert text.startswith(
+        "OK: shop, but 4xx rose\naccording to lb\nnote: a cause\n\nrecent traffic\n  9 responses/s\n"
+    )
 
 
 def test_status_waits_3_seconds_for_the_traffic_of_only_the_reporting_balancer(agent):

@@ -15,7 +15,7 @@ from typing import NamedTuple
 import pytest
 
 from gossip.ipc.protocol import Command
-from gossip.settings import unsupported
+from gossip.settings.unsupported import ABSENT_FLAGS, ABSENT_KEYS
 from tests.support.paths import ROOT
 
 PROOFS = tomllib.loads(Path(__file__).with_name("serf_compatibility.toml").read_text())
@@ -81,8 +81,8 @@ def test_every_ipc_command_has_a_row(command):
     assert f"IPC `{command}`" in subjects()
 
 
-@pytest.mark.parametrize(("name", "_advice"), unsupported.everything())
-def test_what_is_left_out_on_purpose_is_called_absent(name, _advice):
+@pytest.mark.parametrize("name", [*ABSENT_KEYS, *(flag.removeprefix("-") for flag in ABSENT_FLAGS)])
+def test_what_is_left_out_on_purpose_is_called_absent(name):
     verdicts = {row.subject: row.verdict for row in rows()}
     subject = f"`serf agent {name}`" if name.startswith("-") else f"key `{name}`"
     assert verdicts.get(subject, "absent") == "absent"

@@ -1,7 +1,13 @@
 """``gossip weight`` against a running agent."""
 
+import os
+import re
+import shlex
+import subprocess
+
 import pytest
 
+from gossip.cli.commands.weight import OVERRIDE_PREFIX
 from tests.support.agents import OURS, agents
 
 
@@ -66,3 +72,18 @@ def test_tags_file_keeps_a_change_but_not_a_weight_that_was_removed_from_the_set
         shown(cluster.start(OURS, "before", tags_file, "--service=web=80@5%,api=81"), "api", "7")
         restarted = cluster.start(OURS, "after", tags_file, "--service=web=80,api=81")
         assert shown(restarted) == ["api 81 7 gossip weight", "web 80 100 default"]
+
+
+@pytest.mark.parametrize("service", ["web=[fd00::1]:8001", "-api"])
+def test_printed_reset_command_can_be_pasted_into_a_shell(host, service, tmp_path):
+    (tmp_path / "web=f:8001").touch()  # an unquoted address would match this name
+    host.run("tags", "--set=svc.web=[fd00::1]:8001", "--set=svc.-api=9001")
+    try:
+        *_, duration = shown(host, "--", service, "5")
+        (command,) = re.findall(r"until 'gossip (.*)', or", duration)
+        script = f"{shlex.join(OURS)} {command}"
+        environment = os.environ | {"GOSSIP_RPC_ADDR": host.rpc}
+        subprocess.run(["sh", "-c", script], cwd=tmp_path, env=environment, check=True)
+        assert not any(tag.startswith(OVERRIDE_PREFIX) for tag in host.members()["host"].tags)
+    finally:
+        host.run("tags", "--set=svc.web=8001 :8003", "--delete=svc.-api")

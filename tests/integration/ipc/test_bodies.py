@@ -60,7 +60,9 @@ BODIES = st.one_of(
     st.builds(LogLine, TEXT),
     st.builds(GetCoordinate, TEXT),
     st.builds(FoundCoordinate, st.booleans(), st.lists(REAL, max_size=9).map(tuple), REAL, REAL, REAL),
-    st.builds(StreamEvent.about_members, st.just("member-join"), st.lists(MEMBER, max_size=2)),
+    st.lists(MEMBER.map(Member.to_fields), max_size=2).map(
+        lambda members: StreamEvent("member-join", {"Event": "member-join", "Members": members})
+    ),
 )
 
 

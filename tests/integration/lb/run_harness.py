@@ -7,8 +7,8 @@ from functools import partial
 import trio
 
 from gossip.agent import service
+from gossip.agent.agent import EXIT_LEFT, Agent
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.service import EXIT_LEFT, Agent
 from gossip.ipc.reload_bodies import ReloadResult
 from lb.daemon.daemon import Daemon, open_daemon
 from lb.daemon.reloads import SettingsSource

@@ -8,13 +8,18 @@ import pytest
 import trio
 
 from lb.demo.web import WebServer
+from lb.haproxy.api.show_servers import AdminState
+from lb.haproxy.config.managed_block import remove_managed_blocks
 from lb.haproxy.render.lint import advise
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.render_config import RenderConfig
+from lb.policy.view import ServerName
+from tests.integration.lb.haproxy.sync.external_changes_harness import command
 from tests.integration.lb.run_harness import balancing, is_served_by, under_load
 from tests.integration.lb.user_config_harness import FLAGS, write
-from tests.support.real_haproxy import HOST
-from tests.support.waiting import eventually_async
+from tests.support.http_client import request_async
+from tests.support.real_haproxy import HOST, web_servers
+from tests.support.waiting import Retry, eventually_async
 
 pytestmark = pytest.mark.haproxy
 
@@ -64,3 +69,97 @@ async def test_no_request_fails_while_members_replace_own_server_lines(site, is_
                 for name in "abc":
                     await eventually_async(partial(is_served_by, site, name))
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_member_gets_the_transport_of_the_own_server_lines_also_after_they_are_gone(site):
+    async with trio.open_nursery() as nursery:
+        ports = {name: await nursery.start(ProxyProtocolServer(name).run, HOST, 0) for name in "ab"}
+        own = f"    server old {HOST}:{ports['a']} check send-proxy\n"
+        write(site, lambda text: text + own)
+        async with balancing(site, **FLAGS) as scene:
+            await scene.join_server("b", ports["b"])
+            await eventually_async(partial(is_served_by, site, "b"))
+            await eventually_async(lambda: "server b " in site.config.read_text())
+            site.config.write_text(site.config.read_text().replace(own, ""))
+            async for attempt in Retry():
+                with attempt:
+                    assert [name.server for name in (await scene.haproxy.runtime.table()).addresses] == ["b"]
+                    assert await is_served_by(site, "b")
+        nursery.cancel_scope.cancel()
+
+
+LAB = """global
+    log 127.0.0.1 local2
+    maxconn 500
+
+defaults
+    log     global
+    mode    http
+    option  httplog
+    option  dontlognull
+    timeout connect 5000
+    timeout client  50000
+    timeout server  50000
+
+frontend localnodes
+    bind {bind}
+    mode http
+    default_backend nodes
+
+backend nodes
+    mode http
+    option httpchk HEAD /
+    balance roundrobin
+    option forwardfor
+    http-request set-header X-Forwarded-Port %[dst_port]
+    server s1 ${{WEBAPP_1_IP}}:{a} check
+    server s2 ${{WEBAPP_2_IP}}:{b} check
+"""
+"""A haproxy.cfg like that of the Docker lab from which this project began."""
+
+
+@pytest.mark.trio
+async def test_drain_reaches_a_server_line_whose_address_is_a_variable(site, monkeypatch):
+    monkeypatch.setenv("WEBAPP_1_IP", HOST)
+    monkeypatch.setenv("WEBAPP_2_IP", HOST)
+    s1, s2 = ServerName("nodes", "s1"), ServerName("nodes", "s2")
+    async with web_servers("a", "b") as ports:
+        lab = LAB.format(bind=f"{HOST}:{site.port}", **ports).encode()
+        site.config.write_bytes(lab)
+        async with balancing(site, **FLAGS | {"backends": ("nodes",)}) as scene:
+            controller = scene.balancer._controller
+            for name, port in ports.items():
+                await scene.join_server(name, port)
+            await eventually_async(lambda: len(controller.decisions.plan.servers) == 2)
+            controller.drain({"a": 1})
+            async for attempt in Retry():
+                with attempt:
+                    states = (await scene.haproxy.runtime.table()).states
+                    assert states == {s1: AdminState.DRAIN, s2: AdminState.READY}
+            assert {(await request_async((HOST, site.port))).text.split()[-1] for _ in range(6)} == {"b"}
+    assert remove_managed_blocks(site.config.read_bytes()) == lab
+
+
+@pytest.mark.trio
+async def test_server_line_of_a_departed_member_serves_again_at_another_address(site, monkeypatch):
+    async def has_state(state):
+        return (await scene.haproxy.runtime.table()).states[ServerName("nodes", "s1")] is state
+
+    monkeypatch.setenv("WEBAPP_1_IP", HOST)
+    monkeypatch.setenv("WEBAPP_2_IP", HOST)
+    async with web_servers("a", "b", "c") as ports:
+        site.config.write_text(LAB.format(bind=f"{HOST}:{site.port}", **ports))
+        async with balancing(site, **FLAGS | {"backends": ("nodes",)}) as scene:
+            controller = scene.balancer._controller
+            draining_member = await scene.join_server("a", ports["a"])
+            await scene.join_server("b", ports["b"])
+            await eventually_async(
+                lambda: {each.name for each in controller.decisions.plan.servers} == {"s1", "s2"}
+            )
+            draining_member.request_leave()
+            await eventually_async(lambda: len(controller.decisions.plan.servers) == 1)
+            await eventually_async(partial(has_state, AdminState.DRAIN))
+            # HAProxy's resolvers change the address in the same way.
+            await command(site, f"set server nodes/s1 addr {HOST} port {ports['c']}")
+            await eventually_async(partial(has_state, AdminState.READY))

@@ -8,7 +8,7 @@ import pytest
 from gossip.errors import ConfigError
 from lb.haproxy.render.render_config import MAX_SOCKET_PATH
 from lb.settings.config import LbConfig
-from lb.settings.loader import load_lb_config
+from lb.settings.loader import load_haproxy_access, load_lb_config
 from lb.site.host_facts import render_for_host, validator_of
 
 
@@ -173,7 +173,7 @@ def test_template_is_read(tmp_path: Path) -> None:
         ("[lb]\nconfig_pat = 1", "unknown key 'config_pat' in [lb] (did you mean config_path?)"),
         ("[lb]\nconfig_path = 1", "lb.config_path: expected a string, got 1"),
         ('[lb]\nconfig_path = "/"', "config_path /: this is a directory: give the path of a file"),
-        ("[lb]\nmin_backends = 'x'", "lb.min_backends: expected a whole number, got 'x'"),
+        ("[lb]\nmin_servers = 'x'", "lb.min_servers: expected a whole number, got 'x'"),
         ("[lb]\nreload_timeout = 'soon'", "expected a duration such as 5s or 1m30s, got 'soon'"),
         ("[lb.haproxy]\nbalanc = 'x'", "lb.haproxy: unknown key 'balanc'"),
         ("[lb.haproxy]\nbalance = 'source'", "balance 'source': use one of"),
@@ -205,7 +205,7 @@ def test_missing_file_is_named(tmp_path: Path) -> None:
         ({"validate_command": ("true",)}, "it needs {file}"),
         ({"runtime_timeout": "0s"}, "runtime_timeout: expected more than 0s, got 0s"),
         ({"max_old_workers": 0}, "max_old_workers: expected at least 1, got 0"),
-        ({"min_backends": 0}, "min_backends: expected at least 1, got 0"),
+        ({"min_servers": 0}, "min_servers: expected at least 1, got 0"),
         ({"template": "/no/such/template"}, "cannot read template /no/such/template: no such file"),
         ({"listen": ("80",)}, "bind '80': write it like"),
         ({"stats_bind": "0.0.0.0:80"}, "the page has no password"),
@@ -237,9 +237,9 @@ def test_frontend_without_binds_is_rejected(tmp_path: Path) -> None:
 
 def test_wrong_value_in_the_environment_names_the_environment() -> None:
     with pytest.raises(
-        ConfigError, match=r"^environment variable GOSSIP_LB_MIN_BACKENDS: expected a whole number, got 'x'$"
+        ConfigError, match=r"^environment variable GOSSIP_LB_MIN_SERVERS: expected a whole number, got 'x'$"
     ):
-        load(environ={"GOSSIP_LB_MIN_BACKENDS": "x"})
+        load(environ={"GOSSIP_LB_MIN_SERVERS": "x"})
 
 
 def test_state_files_are_next_to_the_target_of_a_linked_configuration(tmp_path: Path) -> None:
@@ -264,10 +264,28 @@ def test_carried_numeric_uid_suppresses_the_default_user(tmp_path: Path) -> None
     assert (render_for_host(config).user, render_for_host(config).group) == (None, None)
 
 
-def test_min_servers_is_another_name_for_min_backends(tmp_path: Path) -> None:
-    file = tmp_path / "lb.toml"
-    file.write_text("[lb]\nmin_servers = 3\n")
-    assert load_lb_config({}, file, {}).settle.min_backends == 3
+def test_min_servers_reaches_the_policy() -> None:
     assert load_lb_config({}, None, {"GOSSIP_LB_MIN_SERVERS": "2"}).settle.min_backends == 2
-    assert load_lb_config({}, None, {"GOSSIP_LB_MIN_BACKENDS": "2"}).settle.min_backends == 2
-    assert load_lb_config({}, file, {"GOSSIP_LB_MIN_BACKENDS": "2"}).settle.min_backends == 3
+
+
+@pytest.mark.parametrize(
+    ("key", "advice"),
+    [
+        ("min_backends", "use the setting min_servers"),
+        ("arrive_calm", "delete it"),
+        ("join_wait", "delete it"),
+    ],
+)
+def test_removed_setting_is_rejected_with_advice(tmp_path: Path, key: str, advice: str) -> None:
+    file, variable = tmp_path / "lb.toml", f"GOSSIP_LB_{key.upper()}"
+    file.write_text(f"[lb]\n{key} = 2\n")
+    with pytest.raises(ConfigError, match=f"lb.toml: {key} has been .*: {advice}$"):
+        load_lb_config({}, file, {})
+    with pytest.raises(ConfigError, match=f"^environment variable {variable} has been .*: {advice}$"):
+        load_lb_config({}, None, {variable: "2"})
+    assert load_lb_config({}, None, {variable: ""}) == load_lb_config({}, None, {})
+
+
+def test_command_that_only_reaches_haproxy_rejects_the_root_directory_as_config_path() -> None:
+    with pytest.raises(ConfigError, match="config_path /: this is a directory"):
+        load_haproxy_access({"config_path": "/"}, None, {})

@@ -191,6 +191,9 @@ async def test_changes_reach_haproxy_after_a_restart_on_a_full_disk(site, monkey
                 await hosts.replace("d", "e")
                 writes.failing = set()
                 await eventually_async(lambda: "e" in hosts.scene.servers())
+                assert "b" in hosts.scene.servers()  # only the worker had this server, which still serves
+                _, application = hosts.running["b"]
+                application.stop()
                 await eventually_async(partial(hosts.has_removed, "b"))
         finally:
             with trio.CancelScope(shield=True):

@@ -6,13 +6,10 @@ import trio
 from gossip.errors import ConfigError
 from lb.haproxy.config.managed_block import remove_managed_blocks
 from lb.haproxy.config.parser import is_unedited_generated
-from lb.haproxy.render.render_config import with_routes
 from lb.haproxy.render.renderer import Renderer
-from lb.haproxy.render.routes import Route
 from lb.policy.plan import make_plan
 from tests.integration.lb.run_harness import balancing, lb_config, prepare
 from tests.integration.lb.user_config_harness import FLAGS, get, write
-from tests.support.paths import ROOT
 from tests.support.real_haproxy import HAProxySite, web_servers
 from tests.support.waiting import Retry
 
@@ -52,18 +49,6 @@ def test_lines_lost_from_a_jinja_template_are_logged(
     prepare(more)
     [record] = [r for r in caplog.records if r.getMessage().startswith("clients lose")]
     assert record.lost == f"frontend http: bind {lb_config(site).listen[0]}"
-
-
-def test_routes_written_by_the_previous_release_are_not_reported_as_lost(site: HAProxySite, caplog) -> None:
-    config = lb_config(site, routes={"a.example/api": "web"})
-    released = "{ req.hdr(host),host_only,lower,rtrim(.) -m str a.example } { path,concat(/) -m beg /api/ }"
-    render = with_routes(config.render, [Route("web", released, released)])
-    template = (ROOT / "tests/compat/files/template-432d58f.j2").read_text()
-    site.config.write_bytes(Renderer(render, template).render(make_plan([], config.plan()).plan))
-    prepare(config)
-    assert "clients lose" not in caplog.text
-    prepare(lb_config(site, routes={"a.example/other": "web"}))
-    assert "clients lose" in caplog.text
 
 
 def test_only_the_removed_route_is_reported_as_lost(site: HAProxySite, caplog) -> None:

@@ -44,7 +44,7 @@ async def test_killing_the_agents_of_three_of_four_healthy_servers_removes_none(
 async def test_healthy_restored_servers_stay_when_gossip_knows_only_a_new_member(site: HAProxySite) -> None:
     async with web_servers("a", "b", "c", "d") as ports:
         site.config.write_bytes(site.content({name: ports[name] for name in "abc"}))
-        async with balancing(site, join_wait=0.5, settle_max=2.0) as scene:
+        async with balancing(site, settle_max=2.0) as scene:
             await scene.join_server("d", ports["d"])
             await scene.runs("a", "b", "c", "d")
             await eventually_async(lambda: "disputed" in scene.balancer._controller.state, 60)

@@ -152,7 +152,7 @@ async def test_template_error_leaves_file_and_worker_and_says_why(
 async def test_old_file_is_kept_until_gossip_says_something_else(site: HAProxySite) -> None:
     async with web_servers("a") as ports:
         site.config.write_bytes(site.content({"a": ports["a"], "gone": 2}))
-        async with balancing(site, join_wait=1.0, settle_max=3.0) as scene:
+        async with balancing(site, settle_max=3.0) as scene:
             await eventually_async(lambda: scene.balancer._core.history.entries())
             first = scene.balancer._core.history.entries()[0]
             assert b"server gone " in scene.balancer._core.history.content(first)

@@ -360,7 +360,7 @@ async def test_a_reload_adds_and_removes_a_tcp_service_and_the_proxy_protocol(
         assert site.config.read_text().count("option httpchk") == 1
 
 
-async def test_sticky_sessions_need_no_reload_and_keep_earlier_cookies(
+async def test_sticky_sessions_need_no_reload_and_keep_a_shared_cookie(
     site: HAProxySite, application: int
 ) -> None:
     text = '[lb]\nroutes = { "*" = "web", "/api" = "api" }\nhaproxy.sticky_cookie = "SRV"'
@@ -390,7 +390,7 @@ async def test_sticky_sessions_need_no_reload_and_keep_earlier_cookies(
             await cookie_of(second, "/api")
             assert await servers_for(f"{web}; {api}") == {str(second)}
             assert await servers_for(f"{web}; {api}", "/api") == {str(application)}
-            assert await servers_for("SRV=b") == {str(second)}  # as set by earlier releases
+            assert len(await servers_for("SRV=b")) == 2  # a server's name is not a valid value
             assert await servers_for(web.replace("SRV_web", "SRV")) == {str(second)}  # by a single backend
             assert await servers_for(f"SRV=a; {web}") == {str(second)}
             assert (await scene.haproxy.processes()).worker == worker

@@ -1,4 +1,4 @@
-"""What the agent of ``gossip run`` does without a service, and without a unique name."""
+"""What the agent of ``gossip run`` does with and without a service, and without a unique name."""
 
 import os
 import signal
@@ -6,7 +6,7 @@ import signal
 import pytest
 
 from tests.integration.run.harness import TIMEOUT
-from tests.support.agents import OURS
+from tests.support.agents import OURS, Agent
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
@@ -17,6 +17,17 @@ def test_missing_service_is_one_line_that_names_the_variable(parent):
     parent.start(*parent.server())
     parent.wait_for("set GOSSIP_SERVICES=NAME=PORT")
     assert parent.errors.count("no service") == 1
+
+
+@pytest.mark.parametrize(("filler", "has_tag"), [(0, True), (485, False)])
+def test_member_says_that_it_starts_with_its_application_if_its_tags_have_room(parent, filler, has_tag):
+    parent.variables["GOSSIP_TAGS"] = "a=" + "x" * filler
+    parent.start(*parent.server())
+    eventually(parent.members, TIMEOUT, lambda: parent.errors)
+    agent = Agent("app", parent.host, OURS, parent.process, None)
+    assert ("lb_run" in agent.members()["app"].tags) is has_tag
+    assert agent.run("reload").returncode == 0
+    assert ("lb_run" in agent.members()["app"].tags) is has_tag
 
 
 @pytest.fixture

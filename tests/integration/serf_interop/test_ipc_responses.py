@@ -55,7 +55,10 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Agent]]:
     """One of our agents and one Serf agent, configured identically except for the address."""
     folder: Path = tmp_path_factory.mktemp("pair")
     with agents(folder) as started:
-        yield [started.start(program, "c1", f"-encrypt={KEY}") for program in (OURS, SERF)]
+        files = {OURS: folder / "ours.json", SERF: folder / "serfs.json"}
+        for file in files.values():
+            file.write_text(f'["{KEY}"]')
+        yield [started.start(program, "c1", f"-keyring-file={file}") for program, file in files.items()]
 
 
 def responses_to(agent: Agent, command: str, body: object) -> list[object]:

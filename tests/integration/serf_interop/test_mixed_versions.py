@@ -1,4 +1,4 @@
-"""Changes spread in both directions between this version, releases with slower gossip, and Serf."""
+"""Changes spread in both directions between this version, the last release, and Serf."""
 
 import signal
 import time
@@ -9,18 +9,16 @@ from gossip.ipc.client import Client
 from gossip.swim.config import SwimConfig
 from tests.compat.versions import GOSSIP, agree, program_of
 from tests.support.agents import OURS, SERF
-from tests.support.releases import LAST_RELEASE, releases_since
+from tests.support.releases import LAST_RELEASE
 from tests.support.waiting import eventually
 
-EARLIER_RELEASES = [pytest.param(commit, marks=pytest.mark.soak) for commit in releases_since("2a400aa")[:-1]]
 KEY = "-encrypt=AAECAwQFBgcICQoLDA0ODw=="
 
 pytestmark = [pytest.mark.serf, pytest.mark.needs("history"), pytest.mark.timeout(180)]
 
 
-@pytest.mark.parametrize("version", [LAST_RELEASE, *EARLIER_RELEASES])
-def test_tags_events_and_leaves_of_every_version_reach_every_other(cluster, tmp_path, version):
-    released = program_of(version, tmp_path / "released")
+def test_tags_events_and_leaves_of_every_version_reach_every_other(cluster, tmp_path):
+    released = program_of(LAST_RELEASE, tmp_path / "released")
     programs = {"ours-1": OURS, "released-1": released, "serf-1": SERF}
     programs |= {name.replace("1", "2"): program for name, program in programs.items()}
     for name, program in programs.items():
@@ -45,7 +43,7 @@ def test_tags_events_and_leaves_of_every_version_reach_every_other(cluster, tmp_
         assert agent.wait(GOSSIP) == 0
     expected = {agent.name: "alive" for agent in staying} | {agent.name: "left" for agent in leaving}
     eventually(lambda: all(agent.statuses() == expected for agent in staying), GOSSIP, "three to have left")
-    for agent in staying:  # a deploy's poll has a field that only this version knows
+    for agent in staying:  # a deploy's poll has a field that Serf does not know
         with Client(agent.rpc) as client:
             assert {member.name for member in client.notable_members()} == expected.keys()
 

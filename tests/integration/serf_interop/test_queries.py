@@ -24,13 +24,16 @@ ANSWER = "-event-handler=query:load=printf 'load of %s' $SERF_SELF_NAME; cat"
 def start(tmp_path):
     """Return a function that starts two of our agents and two Serf agents, which log user events to files."""
 
-    def cluster(*options):
+    def cluster(*options, keyring=()):
         members = {}
         for name, program in (("o1", OURS), ("s1", SERF), ("o2", OURS), ("s2", SERF)):
             heard = f"-event-handler=user:deploy=cat >> {tmp_path / name}.heard"
             seeds = [f"-join={members['o1'].host}"] if members else []
             tags = [f"-tag=kind={name[0]}"]
-            members[name] = started.start(program, name, *options, *tags, ANSWER, heard, *seeds)
+            file = tmp_path / f"{name}.keyring"
+            file.write_text(json.dumps(keyring))
+            keys = [f"-keyring-file={file}"] if keyring else []
+            members[name] = started.start(program, name, *options, *keys, *tags, ANSWER, heard, *seeds)
         for agent in members.values():
             eventually(
                 lambda a=agent: set(a.statuses().values()) == {"alive"}, 20, f"{agent.name} to be joined"
@@ -83,7 +86,7 @@ def test_events_and_queries_work_in_both_directions(start, setting, tmp_path):
 
 @pytest.mark.parametrize("by", ["o1", pytest.param("s1", marks=pytest.mark.system)])
 def test_key_rotation_from_either_implementation_reaches_all_members(start, by):
-    members = start(f"-encrypt={AES_128}")
+    members = start(keyring=[AES_128])
     for client in (OURS, SERF):  # both CLIs query the same agent
         listed = members[by].run("keys", "-list", client=client)
         assert re.search(rf"^{re.escape(AES_128)}\s+\[4/4\]$", listed.stdout, re.MULTILINE), listed.stdout

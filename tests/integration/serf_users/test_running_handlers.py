@@ -90,6 +90,18 @@ def test_handler_can_still_print_after_its_agent_has_exited(cluster, tmp_path):
 
 
 @pytest.mark.system
+def test_hung_handler_is_stopped_although_its_agent_has_exited(cluster, tmp_path):
+    """Nothing else stops it under ``KillMode=process``, which gossip-lb.service needs for HAProxy."""
+    handler = Handler(tmp_path)
+    agent = cluster.start(OURS, "a", f"-event-handler={handler.specification}", "-event-handler-timeout=10s")
+    handler.start_in(agent)
+    agent.signal(signal.SIGTERM)
+    assert agent.wait(TIMEOUT) == 0
+    assert "event script left running" in agent.log.read_text()
+    eventually(lambda: not is_alive(int((tmp_path / "begun").read_text())), what="its end")
+
+
+@pytest.mark.system
 def test_background_job_can_still_print_after_its_agent_has_exited(cluster, tmp_path):
     handler = Handler(tmp_path, "head -c 200000 /dev/zero || exit")
     agent = cluster.start(OURS, "a", f"-event-handler={handler.specification} &")

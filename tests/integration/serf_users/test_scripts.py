@@ -9,7 +9,7 @@ from contextlib import suppress
 import pytest
 
 from tests.support.agents import OURS, SERF, agents
-from tests.support.waiting import TIMEOUT, Retry
+from tests.support.waiting import TIMEOUT
 
 pytestmark = pytest.mark.serf
 
@@ -17,7 +17,7 @@ LONG = pytest.mark.system
 ODD_TEXT = r"$(printf 'a\tb\302\240c\342\200\215d')"
 """A tab, a no-break space and a zero-width joiner."""
 ODD_BYTES = r"$(printf 'a\tb\r\n\033[1mc\377\n\nd')"
-ECHO = "serf query -timeout=300ms -no-ack echo"
+ECHO = "ask -no-ack echo"
 SCRIPTS = {
     "tab in a response": f'{ECHO} "$(printf "4\\tdata")" | grep ^Response | cut -f2',
     "any bytes in a response": f'{ECHO} "{ODD_BYTES}"',
@@ -27,12 +27,13 @@ SCRIPTS = {
     " serf tags -delete t",
 }
 LONG_SCRIPTS = {
-    "payloads with dashes": "for each in -1 -x -hello --force '- item' -a=b -; do send dash \"$each\"; done",
+    "payloads with dashes": "for each in -1 -0.5 '- item' -----BEGIN -; do send dash \"$each\"; done",
+    "payloads like flags": 'for each in -x -hello --force -a=b; do send -- dash "$each"; done',
     "name after two dashes": "send -- -name -payload",
     "odd event names": f"serf event ''; serf event 'a b' ''; serf event \"{ODD_TEXT}\"",
     "odd query name": f'serf query -timeout=300ms "{ODD_TEXT}"',
-    "empty response": f"{ECHO} ''",
-    "response as JSON": "serf query -timeout=300ms -format=json echo \"$(printf 'a\\tb <é>')\"",
+    "empty response": "serf query -timeout=300ms -no-ack echo ''",
+    "response as JSON": "ask -format=json echo \"$(printf 'a\\tb <é>')\"",
     "filters": "serf members -name='(?i)N[[:digit:]]' -status=alive; serf members -name=other",
     "tag values": "for each in '' -1 x=y 'a b' 1,2; do serf tags -set \"t=$each\"; serf members; done;"
     " serf tags -delete t",
@@ -50,7 +51,16 @@ send() {{
     for _ in $(seq 1200); do [ -e received ] && break; sleep 0.05; done
     cat received && rm received
 }}
+ask() {{
+    for timeout in {timeouts}; do
+        serf query -timeout=$timeout "$@" >asked
+        grep -aqE "from 'n1'|\\"n1\\":" asked && break
+    done
+    cat asked
+}}
 """
+QUERY_TIMEOUTS = ("300ms", "2s", "15s")
+"""On a busy machine, a response can miss its query's timeout. Only a query without a response is repeated."""
 
 
 @pytest.fixture(scope="module")
@@ -69,7 +79,7 @@ def pair(tmp_path_factory):
 
 def outcome(agent, script, stdout=subprocess.PIPE):
     """Return the exit code and output of `script`, in which `serf` is the agent's own program."""
-    prelude = PRELUDE.format(program=shlex.join(agent.program))
+    prelude = PRELUDE.format(program=shlex.join(agent.program), timeouts=" ".join(QUERY_TIMEOUTS))
     environment = os.environ | {"SERF_RPC_ADDR": agent.rpc}
     command = ["sh", "-ec", prelude + script]
     done = subprocess.run(
@@ -86,11 +96,9 @@ def outcome(agent, script, stdout=subprocess.PIPE):
     ],
 )
 def test_script_has_the_same_outcome(pair, script):
-    for attempt in Retry():  # on a busy machine, a response can miss its query's timeout
-        with attempt:
-            serfs, ours = (outcome(agent, script) for agent in pair)
-            assert serfs[0] == 0
-            assert ours == serfs
+    serfs, ours = (outcome(agent, script) for agent in pair)
+    assert serfs[0] == 0
+    assert ours == serfs
 
 
 def on_a_terminal(agent, script):
@@ -106,9 +114,9 @@ def on_a_terminal(agent, script):
 
 
 def test_terminal_gets_control_characters_escaped(pair):
-    for attempt in Retry():
-        with attempt:
-            assert "'n1': a\\tb\\r\n\\x1b[1mc\\xff\n\nd\n" in on_a_terminal(pair[1], f'{ECHO} "{ODD_BYTES}"')
+    queries = (f'serf query -timeout={each} -no-ack echo "{ODD_BYTES}"' for each in QUERY_TIMEOUTS)
+    shown = next(text for query in queries if "'n1'" in (text := on_a_terminal(pair[1], query)))
+    assert "'n1': a\\tb\\r\n\\x1b[1mc\\xff\n\nd\n" in shown
     assert "'a\\tb\\u00a0c\\u200dd'" in on_a_terminal(pair[1], f'serf event "{ODD_TEXT}"')
 
 

@@ -32,8 +32,8 @@ read -r -N 65536 script <&3
 eval "$script"
 """
 DEFAULT_FILES = ("compose.yaml", "docker-compose.yml", "compose.override.yaml", "docker-compose.override.yml")
-COMMANDS = {"0.2": {"undrain"}, "0.6": {"undrain", "ready"}, "0.7": {"drain", "undrain", "ready", "admit"}}
-COMMANDS["0.11"] = COMMANDS["0.7"]
+TAGS = {"name": "other", "note": 'a "containers": {"name": "b"} \\'}
+"""Tags that look like other parts of ``gossip info``."""
 SLOW_SECONDS = 40
 SLOW_SCRIPT = "for _ in {{1..1000}}; do (($(date +%s) < {end})) || break; /bin/sleep 0.05; done; {script}"
 """Waits for the virtual time `end`, which only the `sleep` of another process brings closer."""
@@ -48,11 +48,13 @@ class CommandError(Exception):
 @dataclass(frozen=True)
 class Release:
     image: str
-    agent: str = "0.11"  # a key of COMMANDS, or "" for an image without the agent
+    has_agent: bool = True
     check_code: int = 0
+    failing_flag: str = ""  # with this flag, its check fails
     crashes: bool = False
     health: Callable[[float], str] = lambda _: "none"  # by the seconds since the start
     health_test: str = "true"
+    health_code: int = 1  # in Docker's log of the health check
     image_name: str = "shop-web"
 
 
@@ -79,7 +81,10 @@ class FakeDocker:
 
     directory: Path
     release: Release = field(default_factory=lambda: Release("old"))
+    pushed: Release | None = None  # what the registry has under the image's name
+    has_changed_network: bool = False
     has_labels: bool = False
+    json_indent: int | None = 2
     is_swarm: bool = False
     has_plugin: bool = True
     kill_after: str = ""  # an entry of `events`
@@ -154,7 +159,7 @@ class FakeDocker:
             request = stream.readline()
         try:
             text = self._run(*request.split("\0")[:-1]) if request else ""
-            script = f"echo {shlex.quote(text)}" if text else ""
+            script = f"printf '%s\\n' {shlex.quote(text)}" if text else ""
         except CommandError as error:
             script = f"echo {shlex.quote(str(error))} >&2; exit {error.code}"
         if self.slow_event in self.events:
@@ -176,6 +181,10 @@ class FakeDocker:
                 raise CommandError("unknown command")
             case ["docker", "compose", *arguments]:
                 return self._compose(project, files, env_files, *arguments)
+            case ["docker-compose", "version", "--short"]:
+                return "1.29.2"
+            case ["docker-compose", *arguments] if "--pull" in arguments:
+                raise CommandError("unknown flag --pull")
             case ["docker-compose", *arguments]:
                 return self._compose(project, files, "", *arguments)
         return self._docker(*command[1:])
@@ -218,9 +227,7 @@ class FakeDocker:
             case "start":
                 container.status = "restarting" if container.release.crashes else "running"
                 container.started_at, container.dns_name = self.now, container.name
-                container.is_drained = container.release.agent == "0.7" and self.would_start_drained(
-                    container
-                )
+                container.is_drained = self.would_start_drained(container)
             case "stop":
                 container.status = "exited"
             case "rm" if container.status in ("exited", "created"):
@@ -265,11 +272,16 @@ class FakeDocker:
             return "services: {}"
         if arguments[0] == "config":
             return f"services:\n  db:\n    container_name: db\n  web:\n{settings}"
+        if arguments[:3] == ("--progress", "json", "--dry-run"):
+            status = "Stopping" if self.has_changed_network else "Running"
+            return json.dumps({"id": "Container shop-web-1", "status": status})
         if arguments[0] == "ps":
             return self._docker(
                 "ps", *arguments, f"label={LABEL}.project={project}", f"label={LABEL}.service=web"
             )
         if arguments[0] == "up":
+            if self.pushed and "pull_policy: always" in settings and "never" not in arguments:
+                self.release = self.pushed
             labels = _labels(project, "web") | {
                 f"{LABEL}.project.working_dir": str(paths[0].parent),
                 f"{LABEL}.project.config_files": ",".join(map(str, paths)),
@@ -295,38 +307,32 @@ class FakeDocker:
                 if "post_start" in settings:
                     self.events.append(f"hook {container.name}")
 
-    def _execute(self, container: Container, program: str, verb: str, *flags: str) -> str:
-        if container.status != "running" or not container.release.agent:
-            raise CommandError("cannot execute")
-        if program == "timeout":  # the check of version 0.2
-            self.checks.append("undrain")
-            return ""
-        if verb == "--version":
-            return container.release.agent
+    def _execute(self, container: Container, _program: str, verb: str, *flags: str) -> str:
+        if container.status != "running":
+            raise CommandError("not running")
+        if not container.release.has_agent:
+            raise CommandError("no such file", 127)
         if (verb, *flags) == ("info", "--format", "json"):
-            info = {"agent": {"name": container.name.partition(".")[0]}, "tags": {"name": "other"}}
+            info = {"agent": {"name": container.name.partition(".")[0]}, "tags": TAGS}
             if container is self._agent:
                 info["containers"] = {
                     each.id: each.endpoint for each in self.containers if each.status == "running"
                 }
-            return json.dumps(info, indent=2)
-        if verb not in COMMANDS[container.release.agent]:
-            raise CommandError(f"no such command {verb}", 2)
-        if "--check-assets" in flags and container.release.agent != "0.11":
-            raise CommandError("no such option", 2)
-        if "--help" not in flags:
-            self._act(container, verb, flags)
+            return json.dumps(info, indent=self.json_indent)
+        self._act(container, verb, flags)
         return ""
 
     def _act(self, container: Container, verb: str, flags: tuple[str, ...]) -> None:
         if container is self._agent:
             (container,) = (each for each in self.containers if f"--service={each.endpoint}" in flags)
         self.events.append(f"{verb} {container.name}")
-        if verb in ("admit", "ready"):
+        if verb == "admit":
             self.checks.append(" ".join([verb, *flags]))
-            if container.release.check_code:
-                raise CommandError("not ready", container.release.check_code)
-        container.is_drained = verb == "drain"
+        code = container.release.check_code or int(container.release.failing_flag in flags)
+        if code and verb in ("admit", "ready"):
+            raise CommandError("not ready", code)
+        if verb != "ready":
+            container.is_drained = verb == "drain"
 
 
 def _labels(project: str, service: str) -> dict[str, str]:
@@ -343,7 +349,7 @@ def _render(template: str, container: Container) -> str:
         ".State.Status": container.status,
         ".State.ExitCode": 3 * crashes,
         ".RestartCount": crashes,
-        "json .State.Health": "{}",
+        "json .State.Health": f'{{"Log":[{{"ExitCode":{container.release.health_code},"Output":""}}]}}',
         "json .Config.Healthcheck": f'{{"Test":["{container.release.health_test}"],"Interval":5000000000}}',
     }
     template = re.sub(r"\{\{(range|if) .*\{\{end}}", "", template)

@@ -41,16 +41,54 @@ def test_finished_update_is_rolled_back_with_its_flags_and_files_but_without_a_s
     docker.write("my prod.yaml", "user: production")
     docker.up("running", project="live", files="my prod.yaml")
     variables = "COMPOSE_PROJECT_NAME=live COMPOSE_FILE='my prod.yaml'"
-    _, output = docker.update(f"--check='/?a&b' {soak} --check-assets", variables)
+    _, output = docker.update(f"--check='/?a&b' {soak} --check-assets --check-ignore /b", variables)
     assert output.endswith("update: replaced 1 of 1 containers of web\n")
     assert "Compose settings" not in output
     roll_back(docker, output)
-    assert docker.checks[-1].endswith("--last --check /?a&b --check-assets")
+    assert docker.checks[-1] == "admit --wait 60s --last --check /?a&b --check-assets --check-ignore /b"
+
+
+@pytest.mark.parametrize("has_labels", [False, True])
+@pytest.mark.parametrize(
+    ("flags", "failing"),
+    [
+        ("--check /new", "/new"),
+        ("--check / --check-assets", "--check-assets"),
+        ("--check / --check-ignore /old", "--check-ignore"),
+        ("--check-ignore /", "--check-ignore"),
+    ],
+)
+def test_rollback_has_no_check_that_the_previous_release_fails(docker, has_labels, flags, failing):
+    docker.release, docker.has_labels = Release("old", failing_flag=failing), has_labels
+    docker.up("running")
+    roll_back(docker, docker.update(f"{flags} --wait 5m")[1])
+    assert docker.checks[-1].endswith("--last --wait 5m")
+
+
+@pytest.mark.parametrize("has_plugin", [True, False], ids=["v2", "v1"])
+def test_rollback_does_not_pull_the_bad_image_again(docker, has_plugin):
+    docker.write("compose.yaml", "pull_policy: always")
+    docker.up("running", "running")
+    docker.has_plugin, docker.pushed = has_plugin, Release("pushed") if has_plugin else None
+    output = docker.update()[1]
+    assert {each.release for each in docker.containers} == {docker.pushed or docker.release}
+    roll_back(docker, output)
+
+
+def test_rollback_fails_and_starts_nothing_if_compose_chooses_another_image(docker):
+    docker.up("running")
+    without_tag = command_in(docker.update()[1]).partition("&&")[2]
+    docker.events.clear()
+    code, output = docker.sh(without_tag)
+    assert code == 1
+    assert "shop-web is not the image old" in output
+    assert not any(event.startswith("start") for event in docker.events)
+    assert [each.name for each in docker.containers] == ["shop-web-2"]
 
 
 def test_command_does_not_show_the_rpc_password(docker):
     docker.up("running")
-    assert command_in(docker.update("--rpc-auth=secret")[1]).endswith(" web --rpc-auth REDACTED")
+    assert command_in(docker.update("--rpc-auth=secret")[1]).endswith(" web sha256:old --rpc-auth REDACTED")
 
 
 def test_rejected_image_only_has_to_lose_its_name(docker):

@@ -8,6 +8,7 @@ from shlex import quote
 import pytest
 
 from gossip.cli.commands.ready import admit
+from gossip.deploy.outcome import AWAITS_ADMISSION
 from tests.integration.update.fake_docker import UPDATE, FakeDocker, Release
 
 pytestmark = pytest.mark.needs("bash")
@@ -44,7 +45,7 @@ def follow_advice(docker: FakeDocker, output: str) -> None:
 
 def test_each_check_names_the_old_container_the_accepted_ones_and_the_last_step(docker):
     docker.up("running", "running")
-    command = f"{quote(str(UPDATE))} web --renew-anon-volumes"
+    command = f"{quote(str(UPDATE))} web sha256:old --renew-anon-volumes"
     lines = succeed(docker, "--renew-anon-volumes --soak 1s").splitlines()
     assert [line for line in lines if "still waiting" not in line] == [  # virtual time passes quickly
         "update: checking the new container shop-web-3",
@@ -103,7 +104,7 @@ def test_hook_runs_next_to_a_stopped_container(docker):
         (Release("bad", check_code=2), 2, "not ready"),
         (Release("bad", check_code=137), 1, "the new container or its agent may have restarted"),
         (Release("bad", crashes=True), 1, "has exited (status restarting, exit code 3, restarts 1)"),
-        (Release("bad", agent=""), 1, "has neither"),
+        (Release("bad", has_agent=False), 1, "has neither"),
     ],
     ids=["check", "flag", "restart", "crash", "no-agent"],
 )
@@ -132,12 +133,20 @@ def test_rejected_container_gets_a_short_drain_first(docker, has_labels, steps):
     assert " ".join(event.split()[0] for event in docker.events) == f"create rename start admit {steps}"
 
 
-@pytest.mark.parametrize(("version", "check"), [("0.2", "undrain"), ("0.6", "ready --wait 60s")])
-def test_older_agent_is_checked_with_the_command_that_it_has(docker, version, check):
-    docker.up("running")
-    docker.release = Release("new", agent=version)
+def test_successor_of_a_stopped_container_gets_the_default_check_too(docker):
+    docker.up("exited")
+    (stopped,) = docker.containers
     succeed(docker)
-    assert docker.checks == [check]
+    assert docker.checks == [f"admit --wait 60s --replaces={stopped.id} --last"]
+
+
+@pytest.mark.parametrize("indent", [None, 0, 4])
+@pytest.mark.parametrize(("has_labels", "name"), [(False, "shop-web-1"), (True, "web=shop-web-1:80")])
+def test_layout_of_the_agents_json_does_not_matter(docker, indent, has_labels, name):
+    docker.json_indent, docker.has_labels = indent, has_labels
+    docker.up("running")
+    succeed(docker)
+    assert [flag for flag in docker.checks[0].split() if "replaces" in flag] == [f"--replaces={name}"]
 
 
 @pytest.mark.parametrize(
@@ -288,6 +297,14 @@ def test_file_may_be_omitted_on_purpose_or_if_it_has_no_effect(docker, change, m
     assert message in succeed(docker, variables=change)
 
 
+def test_changed_network_is_refused_before_compose_stops_the_containers(docker):
+    docker.up("running")
+    docker.has_changed_network = True
+    code, output = docker.update()
+    assert (code, docker.events) == (2, [])
+    assert "a network of web has changed" in output
+
+
 def test_service_that_runs_nowhere_is_to_be_started(docker):
     assert docker.update() == (1, "update: web has no containers: start it with 'docker compose up -d'\n")
 
@@ -341,6 +358,9 @@ def test_help_in_any_position_changes_nothing(docker, flags):
         ("--check '/a b'", "write a path"),
         ("--check /café", "write a path"),
         ("--check '/a\tb'", "write a path"),
+        ("--check-ignore static", "write the beginning of a path"),
+        ("--check-ignore '/a?b'", "write the beginning of a path"),
+        ("--check-ignore '/a b'", "write the beginning of a path"),
         ("--remember=x", "write true or false"),
         ("-last=", "write true or false"),
         ("--check --soak 1s", "write a path"),
@@ -356,7 +376,7 @@ def test_bad_flag_is_refused_before_the_first_change(docker, flags, reason):
 
 
 def test_every_flag_of_admit_is_passed_on(docker):
-    values = {"DURATION": "1m0.5s", "PATH": "http://shop/a?b=c"}
+    values = {"DURATION": "1m0.5s", "PATH": "http://shop/a?b=c", "PREFIX": "/static/"}
     words = (
         each.opts[0] + ("" if each.is_flag else f" {values.get(each.metavar, 'x')}") for each in admit.params
     )
@@ -373,14 +393,11 @@ def test_empty_check_does_not_replace_the_health_check_of_docker(docker):
     assert_serving(docker, "old")
 
 
-@pytest.mark.parametrize("version", ["0.2", "0.6", "0.7"])
-def test_agent_that_is_too_old_to_check_assets_leaves_the_site_as_it_was(docker, version):
+def test_health_check_that_awaits_the_admission_is_skipped(docker):
     docker.up("running")
-    docker.release = Release("new", agent=version)
-    code, output = docker.update("--check / --check-assets")
-    assert (code, docker.checks) == (2, [])
-    assert "too old for --check-assets" in output
-    assert_serving(docker, "old")
+    docker.release = Release("new", health=lambda _: "unhealthy", health_code=AWAITS_ADMISSION)
+    succeed(docker, "--wait 0s")
+    assert_serving(docker, "new")
 
 
 def test_assets_without_a_page_are_refused_before_any_change(docker):

@@ -49,9 +49,8 @@ RECIPES = {
 """What a reader copies and types."""
 
 OTHERS = "others"
-NAMED_BY_VARIABLE = (r"GOSSIP_LB_CONFIG: .?\$\{LB_CONFIG", "LB_CONFIG=/etc/gossip/lb.toml")
 NEEDS = {
-    "requests wait during a restart": {OTHERS: ["(?i)wait_for_server.*30s"]},
+    "no other site can join": {OTHERS: [r"GOSSIP_LABEL|gossip[-_.]key"]},
     "a page keeps its files": {OTHERS: ['page_cookie = "gossip_page"']},
     "a broken release stops without visitors": {
         OTHERS: ["update web --check / --check-assets --soak"],
@@ -63,9 +62,11 @@ NEEDS = {
         "kubernetes": ["--check=/", "GOSSIP_LB_HEALTH_CHECK"],
     },
     "a missing file removes no password": {
-        OTHERS: [r"GOSSIP_LB_CONFIG\b.*/lb.toml"],
-        "labels": NAMED_BY_VARIABLE,
-        "swarm": NAMED_BY_VARIABLE,
+        OTHERS: ["haproxy:/run/haproxy"],  # the volume has the record of the file
+        "hosts": [],
+        # An orchestrator also starts load balancers that have no record yet.
+        "swarm": [r"GOSSIP_LB_CONFIG: .?\$\{LB_CONFIG", "LB_CONFIG=/etc/gossip/lb.toml"],
+        "kubernetes": [r"GOSSIP_LB_CONFIG\b.*/lb.toml"],
         "nomad": [r"GOSSIP_LB_CONFIG\b.*/lb.toml", 'lb_config += "lb.toml"'],
     },
     "the application sees the client's address": {
@@ -112,7 +113,7 @@ def test_application_is_drained_before_its_stop_signal(recipe):
 # With labels, no agent leaves when a container stops.
 @pytest.mark.parametrize("recipe", [name for name in RECIPES if name != "labels"])
 def test_planned_stop_has_time_for_a_slow_post(recipe):
-    drain = seconds(recipe, "GOSSIP_LEAVE_TIMEOUT|leave_timeout")
+    drain = seconds(recipe, "GOSSIP_(?:UNIT_)?LEAVE_TIMEOUT")
     assert drain > GRACE_PERIOD + SLOW_POST
     stop = seconds(recipe, STOP_TIMEOUT)
     assert stop >= drain + SHUTDOWN

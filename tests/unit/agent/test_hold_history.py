@@ -3,6 +3,7 @@
 import pytest
 
 from gossip.agent.diagnosis.hold_history import HoldHistory, hold_rows
+from gossip.drain.holds import ROLE_PREFIX
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.tags import encode_tags
 from gossip.wire.messages import Alive
@@ -42,3 +43,12 @@ def test_only_a_successful_deploy_simply_ends(phase, text, is_incomplete):
         f"deploy of web (v2): {text}",
         is_incomplete,
     )
+
+
+@pytest.mark.parametrize(
+    ("targets", "services"), [("web api=8001", ("web", "api")), (f"{ROLE_PREFIX}role", ())]
+)
+def test_event_names_the_services_on_whose_charts_it_belongs(targets, services):
+    history = HoldHistory()
+    history.update(member("web-1", {"hold.a": f"deploy running 1 1 {targets}"}), 1.0)
+    assert history.events(int)[0].services == services

@@ -4,6 +4,7 @@ import json
 
 import pytest
 import trio.testing
+from msgspec import Struct
 
 from gossip.serving.batches import BATCH_SIZE
 from gossip.serving.http_message import encode_json
@@ -21,3 +22,14 @@ async def test_other_tasks_run_while_a_long_list_is_encoded():
     value = {"servers": list(range(2 * BATCH_SIZE))}
     with trio.testing.assert_checkpoints():
         assert json.loads(await encode_json(value)) == value
+
+
+class Row(Struct):
+    name: str
+    rows: tuple["Row", ...] = ()
+
+
+@pytest.mark.parametrize("name", ["a", "a\n\x1b", "é\x9b", "\udcff"])
+async def test_structs_are_encoded_as_ascii_whatever_their_names(name):
+    encoded = await encode_json(Row("all", (Row(name),)))
+    assert json.loads(encoded.decode("ascii")) == {"name": "all", "rows": [{"name": name, "rows": []}]}

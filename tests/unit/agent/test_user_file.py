@@ -3,12 +3,14 @@
 import errno
 import os
 import stat
+import struct
 from contextlib import suppress
 from itertools import count
 
 import pytest
 
-from gossip.agent.state.user_file import update_file, write_in_place
+from gossip.agent.state.user_file import ACCESS_LIST, update_file
+from gossip.system.atomic_file import write_in_place
 from tests.support.file_errors import failing
 
 
@@ -110,3 +112,33 @@ def test_file_is_created_and_replaced_on_a_file_system_without_modes(tmp_path, m
     for content in (b"old", b"new"):
         update_file(path, content)
         assert path.read_bytes() == content
+
+
+def give_acl(path, attribute=ACCESS_LIST):
+    """Let only the owner and one other user read `path`, as ``setfacl -m u:61001:r`` does for mode 0600."""
+    entries = (1, 6, -1), (2, 4, 61001), (4, 0, -1), (16, 4, -1), (32, 0, -1)
+    acl = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries)
+    try:
+        os.setxattr(path, attribute, acl)
+    except OSError:
+        pytest.skip("the file system has no ACLs")
+    return acl
+
+
+@pytest.mark.parametrize("can_copy", [True, False])
+def test_file_keeps_its_acl_so_that_its_group_gains_no_access(tmp_path, monkeypatch, can_copy):
+    path = tmp_path / "keyring"
+    path.write_bytes(b"old")
+    acl = give_acl(path)
+    if not can_copy:
+        monkeypatch.setattr(os, "setxattr", failing(errno.EPERM))
+    update_file(path, b"new", max_mode=0o770)
+    assert (path.read_bytes(), os.getxattr(path, ACCESS_LIST)) == (b"new", acl)
+
+
+def test_replaced_file_does_not_inherit_the_default_acl_of_its_directory(tmp_path):
+    path = tmp_path / "keyring"
+    update_file(path, b"old", new_mode=0o640)
+    give_acl(tmp_path, "system.posix_acl_default")
+    update_file(path, b"new")
+    assert ACCESS_LIST not in os.listxattr(path)

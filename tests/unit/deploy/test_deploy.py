@@ -48,7 +48,7 @@ def test_the_command_runs_between_a_confirmed_drain_and_a_confirmed_check():
     host.on_command = lambda: during.extend(host.tags)
     outcome = host.run(deploy, "web", hold_id=V2)
     assert host.events == ["claiming", "draining", "running", "command", "checking"]
-    assert [request.question for request in host.requests] == [TURN, DRAIN, DRAIN, USE]
+    assert [request.question for request in host.requests] == [TURN, Question.SERVERS, DRAIN, DRAIN, USE]
     assert sorted(during) == ["hold.x:v2", "out.web", "svc.api"]
     assert host.tags == WEB | API | {"rel.web": "v2"}
     assert (outcome.exit_code, outcome.balancers, outcome.warnings, outcome.drained) == (0, ("lb",), (), ())
@@ -425,7 +425,7 @@ def test_a_service_that_is_ready_is_not_kept_drained_but_the_outcome_says_what_i
     host, report, result, words
 ):
     host.reports[USE] = report
-    outcome = host.run()
+    outcome = host.run(check_ignore=("/",))
     assert (outcome.result, host.tags) == (result, WEB)
     assert words in " ".join(host.lines)
 
@@ -601,20 +601,20 @@ def test_without_a_load_balancer_that_responds_a_deploy_says_that_nothing_is_con
     assert min(outcome.phases["drain"], outcome.phases["check"]) >= protocol.SCRIPT_TIME
 
 
-@pytest.mark.parametrize(
-    ("version", "tags", "requests"),
-    [
-        (1, {"svc.web": "80 82"}, [(protocol.DRAIN, b"web")]),
-        (2, {"svc.web": "80 82"}, [(protocol.DRAIN, b"web"), (protocol.USE, b"web")]),
-        (4, {"svc.web": "80 82", "padding": "x" * 470}, [(protocol.DRAIN, b"web"), (protocol.USE, b"web")]),
-    ],
-    ids=["version 1", "version 2", "no room for a hold"],
-)
-def test_without_holds_the_whole_service_is_drained_by_the_earlier_queries(version, tags, requests):
-    host, during = VirtualHost(tags, version), []
+def holdless_requests(host):
+    return [request for request in host.requests if isinstance(request, tuple)]
+
+
+def test_without_room_for_a_hold_the_whole_service_is_drained():
+    tags, requests = (
+        {"svc.web": "80 82", "padding": "x" * 470},
+        [(protocol.DRAIN, b"web"), (protocol.USE, b"web")],
+    )
+    host, during = VirtualHost(tags), []
     host.on_command = lambda: during.extend(host.tags)
     outcome = host.run(deploy, "web=80")
-    assert (outcome.exit_code, host.requests, host.tags, "out.web" in during) == (0, requests, tags, True)
+    assert (outcome.exit_code, host.tags, "out.web" in during) == (0, tags, True)
+    assert holdless_requests(host) == requests
     assert "draining all instances" in outcome.warnings[-1]
 
 
@@ -630,13 +630,9 @@ def test_without_holds_the_whole_service_is_drained_by_the_earlier_queries(versi
         (protocol.USE, protocol.UNUSED + b": DOWN", 124),
     ],
 )
-def test_the_responses_of_version_2_keep_their_meanings(query, response, exit_code):
-    host = VirtualHost(ROLE, 2)
+def test_the_responses_to_queries_without_a_hold_decide_the_deploy(query, response, exit_code):
+    host = VirtualHost(ROLE | {"padding": "x" * 460})
     host.reports[query] = response
     outcome = host.run()
     assert (outcome.exit_code, outcome.changed) == (exit_code, query == protocol.USE or not exit_code)
-    assert host.requests[0] == (protocol.DRAIN, b"*")
-
-
-def test_a_release_warns_of_load_balancers_that_would_not_stop_it():
-    assert "does not stop a bad release" in VirtualHost(version=3).run(hold_id=V2).warnings[0]
+    assert holdless_requests(host)[0] == (protocol.DRAIN, b"*")

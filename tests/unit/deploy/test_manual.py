@@ -4,7 +4,6 @@ import pytest
 
 from gossip.deploy.cancel import cancel
 from gossip.deploy.manual import drain, undrain
-from gossip.drain import protocol
 from gossip.drain.hold_query import Question, Report, Verdict
 from gossip.drain.holds import Kind
 from gossip.errors import ConfigError
@@ -28,14 +27,6 @@ def test_a_drain_lasts_until_undrain_and_replaces_earlier_drains(host):
 def test_a_drain_that_is_not_confirmed_changes_nothing(host):
     host.reports[Question.DRAIN] = Report(Verdict.NEEDED, waiting=1)
     assert (host.run(drain).exit_code, host.tags, host.events) == (124, WEB | API, ["draining"])
-
-
-def test_a_host_steps_back_if_load_balancers_of_version_2_have_released_different_hosts():
-    host = VirtualHost(version=2)
-    host.add_balancer("lb-2", 2)
-    alone = protocol.SERVING + protocol.REASON_SEPARATOR + protocol.ALONE
-    host.reports[protocol.DRAIN] = lambda name: alone if name == "lb" and host.time < 5 else protocol.DRAINED
-    assert (host.run(drain).exit_code, host.events) == (0, ["draining", "draining", "running"])
 
 
 def test_undrain_returns_only_the_services_that_are_ready(host):
@@ -121,7 +112,7 @@ def test_cancel_returns_when_one_load_balancer_has_seen_the_deploys_end():
 
 
 @pytest.mark.parametrize(
-    ("version", "words"), [(3, "gossip undrain --force"), (4, "not confirmed after 30 s")]
+    ("version", "words"), [(None, "gossip undrain --force"), (4, "not confirmed after 30 s")]
 )
 def test_cancel_fails_if_no_load_balancer_confirms_it(version, words):
     host = VirtualHost(version=version)

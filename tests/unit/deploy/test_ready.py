@@ -123,7 +123,7 @@ def test_later_checks_need_neither_the_load_balancers_nor_the_agent(host):
 
 def test_later_checks_follow_a_container_to_its_new_address():
     class Moved(VirtualHost):
-        async def probe(self, endpoint, _check, _headers, _wait, _scope):
+        async def probe(self, endpoint, _check, _headers, _wait, _scope, _skips):
             return ProbeResult("" if endpoint == ("10.0.0.1", 80) else "no route")
 
     earlier = Confirmation("web in rotation at lb", "10.9.9.9", (Probe("10.9.9.9", 80, ("",), {}),))

@@ -35,7 +35,7 @@ def wait_after_15_seconds(host, procedure=deploy, **options):
         ),
         ({"broken": {80}}, "check: still waiting for web to pass its check (refused)"),
         (
-            {"response_times": {80: 9}},
+            {"response_times": {80: 19}},
             "check: still waiting for web to pass its check (no response from 10.0.0.1:80 yet)",
         ),
         ({}, "soak: still waiting for the end of the soak, in 17 s"),
@@ -70,6 +70,7 @@ def test_deploy_names_no_load_balancer_that_agrees_at_once():
     host.note_wait = waits.append
     host.run(deploy)
     assert set(waits) == {
+        "turn: still waiting for the running release of web to respond to GET /",
         "run: still waiting for the command to exit",
         "check: still waiting for web to pass its check (no response from 10.0.0.1:80 yet)",
     }
@@ -79,8 +80,8 @@ def test_deploy_names_the_running_release():
     host, seen = VirtualHost(), []
     host.response_times = {80: 9}
     host.at(5, lambda: seen.append(host.wait))
-    host.run(deploy, check=("/",))
-    assert seen == ["turn: still waiting for the running release of web to respond to --check"]
+    host.run(deploy)
+    assert seen == ["turn: still waiting for the running release of web to respond to GET /"]
 
 
 def test_soak_that_has_outlasted_its_time_names_the_responses():

@@ -6,9 +6,10 @@ from random import Random
 from typing import NamedTuple
 
 from gossip.deploy.client_errors import ClientErrorJudge, Reading
-from gossip.deploy.soak import MAX_EXTENSION, MIN_RESPONSES
+from gossip.deploy.soak import MAX_EXTENSION
 from gossip.deploy.steps import SOAK_INTERVAL
 from gossip.drain.hold_query import WHOLE_SHARE, Balancing, ClientErrors, Counters
+from gossip.drain.thresholds import MIN_SOAK_RESPONSES
 
 SOAK_SECONDS = 10
 
@@ -39,7 +40,7 @@ class SoakModel:
         for poll in range(int((SOAK_SECONDS + MAX_EXTENSION) / SOAK_INTERVAL)):
             self.serve(poll)
             judge.add({"lb": self.reading()})
-            is_extended = judge.is_suspect or self.responses[self.host] < MIN_RESPONSES
+            is_extended = judge.is_suspect or self.responses[self.host] < MIN_SOAK_RESPONSES
             if judge.rejects or (poll * SOAK_INTERVAL >= SOAK_SECONDS and not is_extended):
                 break
         return judge.rejects

@@ -25,7 +25,7 @@ def hold(phase, hold_id="other", targets=("web",), kind=Kind.DEPLOY, since=0):
 class VirtualHost:
     """The host web-1, with one load balancer. By default its command replaces the services, which then work.
 
-    `reports` has the response to each question or legacy query: a value, None for no response, or a function
+    `reports` has the response to each question or other query: a value, None for no response, or a function
     of the load balancer's name that returns one. A service's name has the response about its servers.
     `events` lists each phase of the hold, and the command.
     """
@@ -135,7 +135,7 @@ class VirtualHost:
         encode = hold_query.encode if name == hold_query.NAME else bytes
         return {member: encode(report) for member, report in reports.items() if report is not None}
 
-    async def probe(self, endpoint, check, headers, wait, _scope):
+    async def probe(self, endpoint, check, headers, wait, _scope, _skips):
         self.probes.append((endpoint, check, headers))
         if check and (needed := self.response_times.get(endpoint[1])):
             wait = max(wait, RESPONSE_TIMEOUT)
@@ -144,7 +144,9 @@ class VirtualHost:
                 return ProbeResult("no response", has_timed_out=True)
         if endpoint[1] in self.overloaded:
             return ProbeResult("timed out")
-        return ProbeResult("refused" if {endpoint[1], check} & self.broken else "", self.probe_warning)
+        if {endpoint[1], check} & self.broken:
+            return ProbeResult("refused", self.probe_warning)
+        return ProbeResult(warning=self.probe_warning, status=200 if check else 0)
 
     def listener(self, endpoint):
         if endpoint[1] in self.overloaded:

@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.drain.comparison import Attempts, Confidence, is_clearly_worse
+from gossip.drain.comparison import Attempts, is_clearly_worse
+from gossip.drain.thresholds import Confidence
 
 counts = st.integers(0, 10**6)
 attempts = st.builds(lambda good, bad: Attempts(good + bad, bad), counts, counts)

@@ -7,7 +7,10 @@ from gossip.drain.health_query import (
     HealthLine,
     Severity,
     balancer_failed_text,
+    decode_facts,
     decode_health,
+    decode_highlight,
+    encode_facts,
     encode_health,
 )
 
@@ -28,3 +31,9 @@ def test_response_uses_up_to_800_bytes_with_any_severities():
         for length in range(700, 800)
     }
     assert max(sizes) == 800
+
+
+def test_highlight_travels_next_to_the_facts():
+    payload = encode_facts(["web: 5/s"], "4xx rose to 69%")
+    assert (decode_highlight(payload), decode_facts(payload)) == ("4xx rose to 69%", ["web: 5/s"])
+    assert decode_highlight(encode_facts(["web: 5/s"], "")) == ""

@@ -14,7 +14,7 @@ from gossip.drain.hold_query import (
     Verdict,
     decode,
     encode,
-    legacy_report,
+    holdless_report,
 )
 from gossip.drain.holds import Target
 
@@ -31,7 +31,7 @@ counts = st.integers(0, 2**48)
 def test_an_arbitrary_payload_is_rejected_without_an_exception(payload):
     assert decode(payload, HoldRequest) is None
     assert decode(payload, Report) is None
-    assert legacy_report(payload).verdict in Verdict
+    assert holdless_report(payload).verdict in Verdict
 
 
 def test_a_deeply_nested_payload_is_rejected():

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.drain.leave import RESTART_TIME, LeaveProgress
-from gossip.drain.protocol import CUT, DRAINED, LAST, NOT_MINE, RELEASE_TIME, SCRIPT_TIME, TAG, TRIES
+from gossip.drain.protocol import COVERED, CUT, DRAINED, LAST, NOT_MINE, RELEASE_TIME, SCRIPT_TIME, TAG, TRIES
 from gossip.serf.effects import LeaveAnnounced, MemberFailed, MemberJoined, MemberLeft
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.tags import encode_tags
@@ -31,6 +31,18 @@ def test_query_is_repeated_while_requests_are_in_flight():
     progress.note_response("slow", CUT + b" 1", 0.0)
     assert tuple(tick / 10 for tick in range(50) if progress.due_query(tick / 10)) == TRIES
     assert progress.busy == progress.pending == {"slow"}
+
+
+def test_longer_timeout_applies_only_while_no_load_balancer_needs_the_member():
+    progress = LeaveProgress([ME, FAST, SLOW], 7.5, 0.0, longer_timeout=25.0)
+    for balancer, response, deadline in (
+        ("fast", CUT + b" 1" + COVERED, 7.5),
+        ("slow", CUT + b" 1" + COVERED, 25.0),
+        ("slow", CUT + b" 1", 7.5),
+        ("slow", DRAINED, 25.0),
+    ):
+        progress.note_response(balancer, response, 5.0)
+        assert progress.deadline == deadline
 
 
 def test_agent_that_was_suspended_does_not_make_up_for_missed_queries():

@@ -6,7 +6,7 @@ from itertools import product
 
 import pytest
 
-from lb.cli import main
+from lb.cli import run
 from lb.settings.loader import load_lb_config
 from lb.settings.locations import load_location
 
@@ -26,7 +26,7 @@ def test_a_command_and_the_load_balancer_agree_on_the_socket(tmp_path, flag, var
 def test_a_misspelt_setting_is_reported_instead_of_a_missing_socket(tmp_path, capsys, command):
     file = tmp_path / "lb.toml"
     file.write_text('[lb]\nconfig_pat = "/a/f"\n')
-    assert main([command, f"--lb-config={file}", f"--config-path={tmp_path}/haproxy.cfg"]) == 2
+    assert run([command, f"--lb-config={file}", f"--config-path={tmp_path}/haproxy.cfg"]) == 2
     assert "did you mean config_path" in capsys.readouterr().err
 
 

@@ -242,9 +242,8 @@ class Servers:
             has_sessions=model.is_sticky, may_abort_requests=True, requests_wait=model.wait > 0
         )
         assert names_of(states.maintenance) == closed
-        assert names_of(states.when_idle) == closed - {
-            host.name for host in drained if host.deploy == "running"
-        }
+        stopping = {host.name for host in drained if host.deploy == "running"}
+        assert names_of(states.when_idle) == (closed - stopping) | names_of(states.kept)
         unseen = {host.name for host in model.configured if host.status == "unseen"}
         assert names_of(states.undecided) == (unseen if model.now < self.started + 60 else set())
         for name in removed:

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from gossip.errors import ConfigError
-from gossip.system.atomic_file import overwrite_file, replace_file
+from gossip.system.atomic_file import replace_file, write_in_place
 from lb.haproxy.files import history
 from lb.haproxy.files.config_file import ConfigFile, RejectedError
 from lb.haproxy.files.edit_backup import back_up_edit
@@ -306,14 +306,16 @@ def test_new_files_have_the_owner_and_permissions_of_the_old_file(
         assert backup.stat().st_mode == before[2] & ~(stat.S_IRWXO if has_secret else 0)
 
 
-@given_choices(60, size=(1, 0, 9000), failing_call=range(9), mode=MODES, durable=BOTH)
+@given_choices(100, size=(1, 0, 9000), failing_call=range(16), mode=MODES, durable=BOTH)
 def test_replaced_state_file_is_wholly_old_or_wholly_new(size, failing_call, mode, durable):
     old, new, calls = b"old", b"n" * size, count()
 
     def before_call(_):
+        nonlocal expected
         found = disk.possible_contents("state") if durable else {disk.read("state")}
         assert found <= {old, new}
         if next(calls) == failing_call:
+            expected = disk.read("state")  # the new content, if only the directory's sync fails
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     with TemporaryDirectory() as directory, closing(Disk(Path(directory))) as disk:
@@ -324,11 +326,12 @@ def test_replaced_state_file_is_wholly_old_or_wholly_new(size, failing_call, mod
             replace_file(path, new, prefix="new.", mode=mode, durable=durable)
             expected = new
             assert stat.S_IMODE(path.stat().st_mode) == mode
+            assert not durable or disk.possible_contents("state") == {new}
         assert {each: each.read_bytes() for each in disk.path.iterdir()} == {path: expected}
         if durable:
             assert disk.possible_contents("state") <= {old, new}
         with disk.watched(lambda _: None):
-            overwrite_file(path, b"xy")
+            write_in_place(path, b"xy")
         assert disk.after_power_cut(keeps_renames=True) == {"state": b"xy"}
 
 

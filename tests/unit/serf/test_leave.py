@@ -258,9 +258,8 @@ def test_node_pruned_while_leaving_still_finishes_the_leave():
 
 
 @pytest.mark.parametrize("peers", [3, 64, 65])
-@pytest.mark.parametrize("direct_rate", [0, 640])
-def test_leave_goes_on_sooner_if_every_member_gets_the_intent_directly(peers, direct_rate):
-    config = SerfConfig(swim=SwimConfig(fast_gossip_rate=2, direct_rate=direct_rate))
+def test_leave_goes_on_sooner_if_every_member_gets_the_intent_directly(peers):
+    config = SerfConfig(swim=SwimConfig(fast_gossip_rate=2, direct_rate=640))
     rig = rig_of(*(f"n{number}" for number in range(1, peers + 1)), config=config)
     begin(rig)
     is_direct = peers <= SwimConfig().max_recipients

@@ -3,6 +3,7 @@
 import json
 from contextlib import suppress
 
+import tomli_w
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -10,7 +11,7 @@ from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import load_config, validate_config
 from gossip.errors import ConfigError
 from gossip.settings.setting import settings_of
-from gossip.text.toml_writer import toml_text
+from gossip.text.toml_writer import inline_text
 from lb.haproxy.render.render_config import RenderConfig
 from lb.settings.config import LbConfig
 from lb.settings.loader import load_lb_config
@@ -78,8 +79,8 @@ def test_any_value_in_an_agent_file_is_accepted_or_rejected_in_one_line(tmp_path
             (folder / "a.json").write_text(json.dumps({item.serf_key: value}))
             load_and_validate({}, [folder / "a.json"], {})
         try:
-            text = toml_text({name: value})
-        except ValueError:  # TOML has no null
+            text = tomli_w.dumps({name: value})
+        except TypeError:  # TOML has no null
             continue
         (folder / "a.toml").write_text(text, "utf-8", "surrogatepass")
         load_and_validate({}, [folder / "a.toml"], {})
@@ -92,10 +93,9 @@ def test_any_value_in_an_agent_file_is_accepted_or_rejected_in_one_line(tmp_path
 def test_any_value_in_an_lb_file_is_accepted_or_rejected_in_one_line(tmp_path_factory, names, value):
     path = tmp_path_factory.getbasetemp() / "lb.toml"
     for name in names:
-        table, _, key = f"lb.{name}".rpartition(".")
         try:
-            text = toml_text({key: value})
-        except ValueError:  # TOML has no null
+            text = f"lb.{name} = {inline_text(value)}"
+        except TypeError:  # TOML has no null
             continue
-        path.write_text(f"[{table}]\n{text}", "utf-8", "surrogatepass")
+        path.write_text(text, "utf-8", "surrogatepass")
         accept_or_reject(lambda: load_lb_config({}, path, {}))

@@ -72,7 +72,7 @@ BAD = {
     "on_foreign_edit": ("ask", "expected one of restore, hold, got 'ask'"),
     "validate_command": ("true", "validate_command 'true': it needs {file}"),
     "max_old_workers": ("0", "expected at least 1, got 0"),
-    "min_backends": NUMBER,
+    "min_servers": NUMBER,
     "backends": ("a$b", "backend 'a$b'"),
     "routes": ("a.example:81=web", "'a.example:81': a route applies to every port: write it like"),
     "allowed_networks": ("10.0.0.1/8", "allowed network '10.0.0.1/8'"),

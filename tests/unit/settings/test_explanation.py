@@ -60,7 +60,7 @@ def test_printed_agent_settings_load_to_the_same_config(tags, interval, control)
 def test_printed_lb_settings_load_to_the_same_config(tmp_path):
     path = tmp_path / "lb.toml"
     path.write_text("[lb]\nweight_tag = 'w'\n[lb.haproxy]\nbalance = 'leastconn'\n")
-    flags = {"listen": ("127.0.0.1:80",), "join_wait": "20s"}
+    flags = {"listen": ("127.0.0.1:80",), "min_reload_interval": "20s"}
     merged = explained_lb_config(flags, path, {})
     again = tmp_path / "again.toml"
     again.write_text("\n".join(["[lb]", *explain(merged)]))

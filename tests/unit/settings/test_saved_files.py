@@ -7,6 +7,7 @@ import pytest
 from gossip.agent.config.sources import load_config
 from gossip.agent.state.key_file import read_key_file
 from gossip.cli.main import run
+from gossip.errors import ConfigError
 from lb.settings.loader import load_lb_config
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
@@ -57,11 +58,8 @@ KINDS = {
 }
 WAYS = {
     "with a mark": lambda text: text.encode("utf-8-sig"),
-    "Windows, UTF-16": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
-    "UTF-16 without a mark": lambda text: text.encode("utf-16-le"),
     "line ends of Windows": lambda text: text.replace("\n", "\r\n").encode(),
     "line ends of an old Mac": lambda text: text.replace("\n", "\r").encode(),
-    "copied with the marks of Markdown": lambda text: f"```text\n{text.rstrip()}\n```\n".encode(),
 }
 
 
@@ -72,3 +70,13 @@ def test_a_file_means_the_same_however_it_is_saved(tmp_path, capsys, kind, way):
     path = tmp_path / kind
     path.write_bytes(WAYS[way](text))
     assert read(path, capsys) == value
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le"])
+@pytest.mark.parametrize("kind", [kind for kind in KINDS if kind != "scenario.toml"])
+def test_file_in_another_encoding_is_rejected_with_a_remedy(tmp_path, capsys, kind, encoding):
+    text, read, _ = KINDS[kind]
+    path = tmp_path / kind
+    path.write_bytes(text.encode(encoding))
+    with pytest.raises(ConfigError, match=rf"{kind}: it is not UTF-8 text: .* \(save it as UTF-8\)"):
+        read(path, capsys)

@@ -115,6 +115,10 @@ def test_variable_can_name_a_tcp_service_of_the_file(toml):
     ("values", "message"),
     [
         ({"LISTENN": ":80"}, "did you mean GOSSIP_LB_LISTEN?"),
+        ({"STICKY_COOKY": "SRV"}, "did you mean GOSSIP_LB_STICKY_COOKIE?"),
+        ({"BACKEND_web_BALANCE": "first"}, "did you mean GOSSIP_LB_BACKEND_WEB_BALANCE?"),
+        ({"BACKEND_WEB_BALLANCE": "first"}, "did you mean GOSSIP_LB_BACKEND_WEB_BALANCE?"),
+        ({"ACME_EAB_HMAC_KEY": "secret"}, "did you mean GOSSIP_LB_ACME_EAB_KEY?"),
         ({"BALANCE": "fair"}, "environment variable GOSSIP_LB_BALANCE: balance 'fair': use one of"),
         ({"BACKEND_WEB_EJECT": "maybe"}, "GOSSIP_LB_BACKEND_WEB_EJECT: expected true or false, got 'maybe'"),
         ({"HTTPS_REDIRECT_PORT": "x"}, "GOSSIP_LB_HTTPS_REDIRECT_PORT: expected a whole number"),
@@ -133,23 +137,34 @@ def test_mistake_is_one_line_that_names_the_variable(values, message):
 @pytest.mark.parametrize(
     ("values", "message"),
     [
-        ({"STICKY_COOKY": "SRV"}, "did you mean GOSSIP_LB_STICKY_COOKIE?"),
-        ({"BACKEND_web_BALANCE": "first"}, "did you mean GOSSIP_LB_BACKEND_WEB_BALANCE?"),
-        ({"BACKEND_WEB_BALLANCE": "first"}, "did you mean GOSSIP_LB_BACKEND_WEB_BALANCE?"),
         ({"BACKEND_API_BALANCE": "first"}, "names no backend: use one of web, a-b, a.b as NAME"),
         ({"BACKEND_A_B_EJECT": "yes"}, "fits the backends a-b and a.b"),
-        ({"LOGS": "/var/log"}, "did you mean GOSSIP_LB_LOG?"),
-        ({"ACME_EAB_HMAC_KEY": "secret"}, "did you mean GOSSIP_LB_ACME_EAB_KEY?"),
+        ({"LOGS": "/var/log"}, "GOSSIP_LB_LOGS sets nothing here"),
+        ({"IMAGE": "gossip-haproxy"}, "GOSSIP_LB_IMAGE sets nothing here"),
         ({"GLOBAL_LINES": "maxconn 5 # why"}, "set global_lines in [lb.haproxy]"),
     ],
 )
-def test_variable_that_a_release_ignored_gets_only_a_warning(values, message):
+def test_unused_variable_that_is_no_typo_gets_only_a_warning(values, message):
     site = variables(BACKENDS="web,a-b,a.b")
     environ = site | variables(**values)
     assert load_lb_config({}, None, environ) == load_lb_config({}, None, site)
     assert load_haproxy_access({}, None, environ) == load_haproxy_access({}, None, site)
     (warning,) = conflict_warnings({}, None, environ)
     assert message in warning
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "SERVICE_PORT_HTTPS",
+        "HTTPS_PORT_443_TCP_ADDR",
+        "BACKEND_WEB_SERVICE_HOST",
+        "ENV_GOSSIP_LB_BACKEND_WEB_HEALTH_CHECK_INTERVAL",  # a Docker link to a container named gossip-lb
+    ],
+)
+def test_variable_that_kubernetes_or_docker_injects_is_no_typo(name):
+    assert load(**{name: "1"}) == load()
+    assert conflict_warnings({}, None, variables(**{name: "1"})) == []
 
 
 def test_similar_backend_names_need_no_variables():

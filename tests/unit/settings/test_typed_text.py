@@ -1,13 +1,13 @@
 """One rule for values as people type them, in flags, variables and files of both programs."""
 
 import pytest
+import tomli_w
 from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.agent.config.sources import load_config
 from gossip.errors import ConfigError
 from gossip.settings.lenient import bare
-from gossip.text.toml_writer import toml_text
 from lb.settings.loader import load_lb_config
 
 AGENT = {
@@ -24,7 +24,7 @@ AGENT = {
 BALANCER = {
     "GOSSIP_LB_LISTEN": "*:80,[::1]:81",
     "GOSSIP_LB_BACKENDS": "web,api",
-    "GOSSIP_LB_MIN_BACKENDS": "2",
+    "GOSSIP_LB_MIN_SERVERS": "2",
     "GOSSIP_LB_VALIDATE_COMMAND": "haproxy -c -f {file}",
     "GOSSIP_LB_ON_FOREIGN_EDIT": "hold",
 }
@@ -56,7 +56,7 @@ def test_quotes_and_whitespace_around_a_variable_are_removed(around):
 def test_quotes_and_whitespace_are_removed_in_flags_and_files(tmp_path, around):
     value = around.format("blue")
     assert agent({}, label=value).label == "blue"
-    text = toml_text({"label": value, "retry_join": [value], "tags": {"role": value}})
+    text = tomli_w.dumps({"label": value, "retry_join": [value], "tags": {"role": value}})
     config = agent({}, text, tmp_path)
     assert (config.label, config.tags, config.retry_join) == ("blue", {"role": "blue"}, ("blue",))
 

@@ -94,7 +94,7 @@ def test_citations_are_found_in_all_their_forms():
 
 def test_sections_are_numbered_consecutively():
     for document in DOCUMENTS:
-        if document.stem == "README":
+        if not document.stem[0].isdigit():
             continue
         first, *rest = HEADING.findall(document.read_text())
         assert first == document.stem.partition("-")[0]

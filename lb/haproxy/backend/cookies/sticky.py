@@ -23,11 +23,6 @@ def rules(cookie: str, own_cookie: str) -> Iterator[str]:
     yield f"dynamic-cookie-key {COOKIE_KEY}"
 
 
-def server_rule(cookie: str) -> str:
-    """Return the rule for a cookie whose value is a server's name, as earlier releases set it."""
-    return f"use-server %[req.cook({cookie})] if {{ req.cook({cookie}) -m found }}"
-
-
 def cookie_name(proxy: Proxy) -> str:
     """Return the name of the sticky cookie of `proxy`, or ""."""
     line = proxy.find("cookie")

@@ -24,6 +24,9 @@ After a reload, the old worker gets no more servers. So it ends each wait at onc
 the request to the new worker's listener, for a further pass. The socket is abstract, because a chroot would
 hide a file.
 
+Without the setting, a backend uses the listener too, but only in the first seconds of an outage. The script
+then puts the backup server into MAINT, so that requests fail at once and HAProxy shows the backend as DOWN.
+
 Start at `plan`. `passes` has the backend's lines, and `listener` the listener's. `cookie` and `retries` each
 have lines of both. The ``lua.`` actions are in script.lua: read `script` first, which explains that file.
 """

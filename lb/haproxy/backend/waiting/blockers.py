@@ -8,9 +8,8 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from lb.haproxy.backend.cookies.sticky import cookie_name
-from lb.haproxy.backend.released_lines import is_wait_rule
-from lb.haproxy.config.parser import Line, Section
+from lb.haproxy.backend.rule_kinds import is_wait_rule
+from lb.haproxy.config.parser import BACKEND_SECTIONS, Line, Section
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.config.user_config import RESPONSE_RULES
 
@@ -40,6 +39,8 @@ _STATE_FETCH = re.compile(
     r"\b(?:(?:nbsrv|be_conn_free|connslots)\b(?:\((?P<counted>[^)]*))?|(?P<one>srv_is_up)\((?:([^/)]*)/)?)"
 )
 """Matches ``nbsrv(BACKEND)`` and ``srv_is_up(BACKEND/SERVER)``. Without BACKEND, they mean their section."""
+_COUNTING_CONVERTER = re.compile(r",nbsrv\b")
+"""Matches ``nbsrv`` as a converter, which takes the backend's name from the request."""
 
 
 class StateFetch(NamedTuple):
@@ -50,10 +51,13 @@ class StateFetch(NamedTuple):
     counts_servers: bool
 
 
-def state_fetches(sections: Iterable[Section]) -> Iterator[StateFetch]:
+def state_fetches(sections: Sequence[Section]) -> Iterator[StateFetch]:
     """Yield the operator's tests of whether servers are UP. The rules of `wait_for_server` do not count."""
+    backends = [section.name for section in sections if section.keyword in BACKEND_SECTIONS]
     for section in sections:
         for line in section.lines:
+            if _COUNTING_CONVERTER.search(line.directive):
+                yield from (StateFetch(backend, line, counts_servers=True) for backend in backends)
             for fetch in _STATE_FETCH.finditer(line.directive):
                 if not is_wait_rule(line):
                     yield StateFetch(fetch["counted"] or fetch[3] or section.name, line, not fetch["one"])
@@ -67,11 +71,11 @@ def find_blockers(proxy: Proxy, frontends: Sequence[Proxy]) -> Iterator[Line]:
         line = proxy.find(*words)
         if line is not None and line.words[0] != "no":
             yield line
-    own_lines, cookie = set(proxy.section.lines), cookie_name(proxy)
+    own_lines = set(proxy.section.lines)
     for line in (*proxy.effective_lines, *proxy.section.lines):
         # The rules of a ``defaults`` section run before a rule could skip them.
         is_inherited_rule = line.words[0] in ("http-request", *RESPONSE_RULES) and line not in own_lines
-        if is_inherited_rule or _disturbs_choice_of_server(line, cookie):
+        if is_inherited_rule or _disturbs_choice_of_server(line):
             yield line
     for keyword in RESPONSE_RULES:  # all rules of one kind run in the same pass
         needs_second_pass = rule_that_reads_server(proxy, keyword)
@@ -87,13 +91,13 @@ def _headers_that_name_the_server(frontend: Proxy) -> Iterator[Line]:
             yield rule
 
 
-def _disturbs_choice_of_server(line: Line, sticky_cookie: str) -> bool:
+def _disturbs_choice_of_server(line: Line) -> bool:
     """Return whether `line` needs the first pass to reach a server, or would affect the backup server."""
     keyword = line.words[0]
     if keyword in _SECOND_PASS_LINES and _CLIENT_STATE.search(line.directive):
         return True
     if _NAMED_BY_CLIENT.match(" ".join(line.words[:2])):
-        return line.words[1] != f"%[req.cook({sticky_cookie})]"  # the waiting rules check that cookie
+        return True
     if keyword == "default-server":
         return not _BLOCKING_OPTIONS.isdisjoint(line.words)
     return keyword in ("server", "server-template") and "backup" in line.words[3:]

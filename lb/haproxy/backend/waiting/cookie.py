@@ -23,7 +23,6 @@ from collections.abc import Iterator
 
 from lb.haproxy.backend.cookies.sticky import cookie_name, has_keyword
 from lb.haproxy.backend.waiting.script import HAS_WAITED, NO_SERVER_DRAINS, NO_USABLE_SERVER
-from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.config.proxy import Proxy
 
 _LAST_COOKIE = "res.fhdr(set-cookie,-1)"  # the last whole header; HAProxy's follows the application's
@@ -34,15 +33,6 @@ _IS_CACHEABLE = (
     "!{ res.hdr(cache-control) private no-cache no-store max-age=0 } METH_GET"
 )
 """Imitates ``nocache``: a status that caches may store, with "public", "max-age" or "s-maxage"."""
-
-
-def guard_backup_server(proxy: Proxy) -> Iterator[str]:
-    """Yield the rule that keeps a client from choosing the backup server with a cookie."""
-    cookie = cookie_name(proxy)
-    if proxy.find("use-server", f"%[req.cook({cookie})]"):
-        is_named = f"{{ req.cook({cookie}) -m str {WAIT_NAME} }}"
-        # Keep the header up to the backup server's name, and end it with a dash, which names no server.
-        yield rf"http-request replace-header Cookie '(.*?){WAIT_NAME}.*' '\1-' if {is_named}"
 
 
 def named_server(proxy: Proxy) -> str:

@@ -39,6 +39,7 @@ class Listener(Struct, frozen=True):
     backlog: int
     counter: str  # the number of a stick counter that the operator does not use
     frontends: Sequence[Proxy]  # those that can send requests to the backend
+    is_default: bool  # the operator has not set `wait_for_server`
 
 
 def listener_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:

@@ -9,7 +9,7 @@ one section, so conditions select the pass. HAProxy runs the rules in this order
     3. set lb_no_server if full         first   before 5, which tests that variable
     4. add the wait to timeout server   first
     5. 503 if lb_no_server              either  before 9, because the listener sets it for the second pass
-    6. guard the cookie, track an ID    first   in this order, because the ID's header copies the cookie
+    6. track an ID                      first
     7. turn off retries                 first
     8. remove a repeated header         second
     9. skip the operator's rules        second  last, because ``allow`` ends the evaluation
@@ -28,7 +28,7 @@ from itertools import chain, pairwise
 
 from lb.haproxy.backend.choices import affinity_of
 from lb.haproxy.backend.cookies import page
-from lb.haproxy.backend.released_lines import is_password_rule
+from lb.haproxy.backend.rule_kinds import is_password_rule
 from lb.haproxy.backend.waiting import cookie, retries, script
 from lb.haproxy.backend.waiting.blockers import rule_that_reads_server
 from lb.haproxy.backend.waiting.listener import ERROR_HEADER, ERRORS, Listener
@@ -36,10 +36,13 @@ from lb.haproxy.backend.waiting.script import HAS_WAITED, LISTENER_SLOTS, NO_SER
 from lb.haproxy.config.parser import WAIT_NAME, unquoted
 from lb.haproxy.config.proxy import Proxy, seconds_of
 from lb.haproxy.config.user_config import RESPONSE_RULES
+from lb.policy.plan import DEFAULT_WAIT
 from lb.policy.traffic.inputs import Affinity
 
 SERVER_ID = 2**31 - 1
 """Without an ID of its own, the backup server would renumber the operator's servers, and change hashes."""
+DEFAULT_SERVER_ID = SERVER_ID - 1
+"""The backup server's ID if its backend waits by default. HAProxy 2.6 cannot give a script arguments."""
 _ID_HEADER = "X-Gossip-Wait"  # gives the listener a request's ID, and the server that its cookie names
 _SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"
 _NEEDS_NO_SERVER = re.compile(
@@ -51,9 +54,13 @@ _NEEDS_NO_SERVER = re.compile(
 
 def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     """Yield the backup server of `proxy`, and the rules for both passes."""
-    yield "# wait_for_server: a request waits for a server, but only while its client is connected."
-    yield from abort_option(proxy)
-    yield from _backup_server(proxy, listener.socket)
+    if listener.is_default:  # ``abortonclose`` would reject the half-closing clients of a healthy site
+        yield f"# wait_for_server: requests wait in the first {DEFAULT_WAIT} s of an outage."
+        yield f"# The script then puts {WAIT_NAME} into MAINT. It recognizes this backup server by its ID."
+    else:
+        yield "# wait_for_server: a request waits for a server, but only while its client is connected."
+        yield from abort_option(proxy)
+    yield from _backup_server(proxy, listener)
     yield from _request_rules(proxy, listener)
     yield from _response_rules(proxy)
 
@@ -71,7 +78,6 @@ def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
         yield from _extend_server_timeout(proxy, listener)
     yield "# lb:wait sets lb_no_server for a second pass at a timeout, 1,000 requests or half a maxconn."
     yield NO_SERVER_RULE
-    yield from cookie.guard_backup_server(proxy)
     yield from _identify_request(proxy, listener)
     yield from retries.first_pass_rules(proxy, listener.frontends)
     yield from _remove_first_forwardfor(proxy)
@@ -100,14 +106,15 @@ def abort_option(proxy: Proxy) -> Iterator[str]:
         yield "option abortonclose"
 
 
-def _backup_server(proxy: Proxy, socket: str) -> Iterator[str]:
+def _backup_server(proxy: Proxy, listener: Listener) -> Iterator[str]:
     """Yield the server that leads to the listener. It cancels the default options that suit real servers."""
     yield f"# While no server is UP, this backup server takes requests to {WAIT_NAME}."
     yield "# The PROXY protocol carries the client's address. A fixed ID renumbers no server of yours."
     yield "# Its huge maxconn is a marker: be_conn_free includes it only while no other server is usable."
     yield "# The weight and minconn override any defaults. Without a pool, requests reach the newest worker."
     yield "# Without a maxqueue, connslots would report no number. non-stick keeps it out of stick tables."
-    words = [f"server {WAIT_NAME} {socket} id {SERVER_ID} backup weight 1 non-stick"]
+    server_id = DEFAULT_SERVER_ID if listener.is_default else SERVER_ID
+    words = [f"server {WAIT_NAME} {listener.socket} id {server_id} backup weight 1 non-stick"]
     words += (f"no-{name}" for name in ("agent-check", "check", "ssl") if name in proxy.server_keywords())
     words.append(f"minconn {LISTENER_SLOTS} maxconn {LISTENER_SLOTS} maxqueue 1 pool-max-conn 0")
     words.append("send-proxy-v2 proxy-v2-options unique-id")  # carries ``lb_wait`` through a reload

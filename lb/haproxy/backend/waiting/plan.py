@@ -2,19 +2,25 @@
 
 A backend uses the listener unless one of its lines is a blocker (see `blockers`). It then gets a single rule
 instead, which waits before the first connection attempt.
+
+A backend without `wait_for_server` waits by default, but only where that cannot change a healthy site. The
+backend must have no blocker and no sticky clients, and the operator must not use Lua.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 from hashlib import sha256
 
 from msgspec import Struct
 
+from lb.haproxy.backend.choices import affinity_of
 from lb.haproxy.backend.waiting import script
 from lb.haproxy.backend.waiting.blockers import find_blockers, free_counters, state_fetches
 from lb.haproxy.backend.waiting.listener import SHARED_LINES, Listener, limits_rule, listener_lines
 from lb.haproxy.backend.waiting.passes import abort_option, backend_lines
 from lb.haproxy.config.parser import WAIT_NAME, Line, Section, unquoted
 from lb.haproxy.config.proxy import Proxy, proxies_of, seconds_of
+from lb.policy.plan import DEFAULT_WAIT
+from lb.policy.traffic.inputs import Affinity
 
 MAX_BACKLOG = 1000
 """The most connections of one backend that the kernel queues for the listener."""
@@ -37,11 +43,13 @@ class Waiting(Struct, frozen=True):
         lines: must precede the backend's other HTTP rules.
         listener_lines: what the listener needs for this backend.
         limitation: what an operator should know if the backend cannot use the listener.
+        is_default: whether the requests wait although `wait_for_server` is not set.
     """
 
     lines: tuple[str, ...] = ()
     listener_lines: tuple[str, ...] = ()
     limitation: str = ""
+    is_default: bool = False
 
     @property
     def uses_listener(self) -> bool:
@@ -50,36 +58,47 @@ class Waiting(Struct, frozen=True):
 
 
 def plan_waiting(
-    proxies: Iterable[Proxy], waits: Mapping[str, float], sections: Sequence[Section], directory: str
+    proxies: Iterable[Proxy],
+    waits: Mapping[str, float],
+    sections: Sequence[Section],
+    directory: str,
+    by_default: Set[str] = frozenset(),
 ) -> dict[str, Waiting]:
-    """Return the lines for each of the `proxies`, or {} if none of them has its seconds in `waits`.
+    """Return the lines for those `proxies` that need any, which is {} if no request waits.
 
-    `sections` are all sections that HAProxy loads, and `directory` is the directory of haproxy.cfg.
+    `waits` has the seconds that the operator has set, and `by_default` the backends that may wait without a
+    setting. `sections` are all sections that HAProxy loads, and `directory` is the directory of haproxy.cfg.
     """
-    if not any(waits.values()):
+    has_setting = any(waits.values())
+    if _uses_lua(sections) or not script.can_load_from(directory):
+        by_default = frozenset()
+    if not has_setting and not by_default:
         return {}
     # The backup server would change the result of a line that counts a backend's servers.
     fetches = state_fetches(sections)
     counting_lines = {each.backend: each.line for each in fetches if each.counts_servers}
     site = _site_id(sections, directory)
-    backlog = _backlog(sections, backends=sum(seconds > 0 for seconds in waits.values()))
+    backlog = _backlog(sections, backends=len(by_default) + sum(seconds > 0 for seconds in waits.values()))
     all_frontends = [each for each in proxies_of(sections) if each.section.keyword in ("frontend", "listen")]
     plans = {}
     for proxy in proxies:
         name = proxy.section.name
-        milliseconds = round(waits.get(name, 0.0) * 1000)
-        if not milliseconds:
-            plans[name] = _do_not_wait(proxy)
-            continue
+        is_default = name in by_default and proxy.is_http and affinity_of(proxy) is Affinity.NONE
+        milliseconds = round((DEFAULT_WAIT if is_default else waits.get(name, 0.0)) * 1000)
+        has_own_wait = milliseconds > 0 and not is_default
+        cancelling_lines = _cancel_abort_option(proxy) if has_setting and not has_own_wait else ()
         frontends = [each for each in all_frontends if _can_route(each, name)]
         blocker = counting_lines.get(name) or next(find_blockers(proxy, frontends), None)
-        if blocker is not None:
+        if milliseconds and blocker is None:
+            socket = f"abns@gossip-lb-{sha256(f'{site} {name}'.encode()).hexdigest()[:16]}"
+            counter = free_counters([*frontends, proxy])[0]
+            listener = Listener(milliseconds, socket, backlog, counter, frontends, is_default)
+            lines = (*cancelling_lines, *backend_lines(proxy, listener))
+            plans[name] = Waiting(lines, tuple(listener_lines(proxy, listener)), is_default=is_default)
+        elif has_own_wait and blocker is not None:
             plans[name] = _wait_in_backend(proxy, milliseconds, frontends, blocker)
-            continue
-        socket = f"abns@gossip-lb-{sha256(f'{site} {name}'.encode()).hexdigest()[:16]}"
-        counter = free_counters([*frontends, proxy])[0]
-        listener = Listener(milliseconds, socket, backlog, counter, frontends)
-        plans[name] = Waiting(tuple(backend_lines(proxy, listener)), tuple(listener_lines(proxy, listener)))
+        elif has_setting:
+            plans[name] = Waiting(cancelling_lines)
     return plans
 
 
@@ -120,12 +139,16 @@ def _backlog(sections: Sequence[Section], backends: int) -> int:
     return min([MAX_BACKLOG, *(max(1, limit // shares) for limit in limits if limit)])
 
 
-def _do_not_wait(proxy: Proxy) -> Waiting:
-    """Return the lines that cancel ``abortonclose``, which `proxy` inherits for the backends that wait."""
+def _uses_lua(sections: Sequence[Section]) -> bool:
+    """Return whether the operator configures Lua. Some of those lines must precede every script."""
+    lines = (line for section in sections if section.keyword == "global" for line in section.lines)
+    return any(line.words[0].startswith(("lua-", "tune.lua.")) for line in lines)
+
+
+def _cancel_abort_option(proxy: Proxy) -> tuple[str, ...]:
+    """Return the lines that cancel ``abortonclose``, which `proxy` inherits for `wait_for_server`."""
     is_frontend_too = proxy.find("use_backend") or proxy.find("default_backend")
-    if is_frontend_too or proxy.find("option", "abortonclose"):
-        return Waiting()
-    return Waiting(NO_WAIT_LINES)
+    return () if is_frontend_too or proxy.find("option", "abortonclose") else NO_WAIT_LINES
 
 
 def _wait_in_backend(proxy: Proxy, milliseconds: int, frontends: Sequence[Proxy], blocker: Line) -> Waiting:

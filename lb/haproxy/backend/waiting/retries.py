@@ -12,7 +12,8 @@ If a request first arrives from an old worker, its unknown ID could be forged, a
 
 from collections.abc import Iterator, Sequence
 
-from lb.haproxy.backend.released_lines import IDEMPOTENT, RETRY_GUARD, RETRY_GUARD_LINES
+from lb.haproxy.backend.defaults import IDEMPOTENT
+from lb.haproxy.backend.rule_kinds import RETRY_GUARD, is_retry_guard
 from lb.haproxy.backend.waiting.script import WILL_WAIT
 from lb.haproxy.config.proxy import Proxy
 
@@ -33,13 +34,15 @@ def second_pass_rules(proxy: Proxy, frontends: Sequence[Proxy], is_backend: str)
     else:
         yield "# Only the first pass retries, because the second pass would skip your own rules."
         yield f"http-request disable-l7-retry if {is_backend}"
-    if proxy.find(*RETRY_GUARD.split()):  # the second pass skips this rule, so repeat it here
+    if proxy.find(*RETRY_GUARD):  # the second pass skips this rule, so repeat it here
         yield "# A request such as a POST must not run twice."
         yield f"http-request disable-l7-retry if {is_backend} !{{ {IDEMPOTENT} }}"
 
 
 def _can_second_pass_retry(proxy: Proxy, frontends: Sequence[Proxy]) -> bool:
     """Return whether no rule of the operator restricts retries. The second pass would skip such a rule."""
-    lines = (line.directive for each in (proxy, *frontends) for line in each.effective_lines)
-    rules = {line for line in lines if "disable-l7-retry" in line or line.startswith("acl idempotent ")}
-    return rules <= RETRY_GUARD_LINES and not proxy.find("use_backend")
+    lines = (line for each in (proxy, *frontends) for line in each.effective_lines)
+    rules = (
+        line for line in lines if "disable-l7-retry" in line.words or line.words[:2] == ("acl", "idempotent")
+    )
+    return all(map(is_retry_guard, rules)) and not proxy.find("use_backend")

@@ -1,4 +1,4 @@
--- Written by gossip-lb for the setting wait_for_server. Holds requests while their backend has no server.
+-- Written by gossip-lb for wait_for_server. Holds requests while their backend has no server.
 -- In gossip-lb's source, script.py explains the values that this script reads and sets.
 
 local POLL_MS = 100
@@ -9,6 +9,9 @@ local FEW_REQUESTS = 8
 local STICKY_DELAY_MS = 600 -- servers that recover together pass their health checks up to 500 ms apart
 local LISTENER_SLOTS = 1000000000 -- the maxconn of the backup server that leads to the listener
 local ID_HEADER = "X-Gossip-Wait" -- a key in the listener's table, a comma, and the sticky cookie's server
+local DEFAULT_SERVER_ID = 2147483646 -- of the backup server, in a backend that waits by default
+local DEFAULT_WAIT_MS, OUTAGE_POLL_MS = 15000, 500
+local DEFAULT_MAX_LOAD = 0.75 -- the share of maxconn above which a request waits only with wait_for_server
 local ALL = "*" -- counts the requests of all backends
 
 -- HAProxy can abort a waiting request without running any more of its Lua code. So nothing is ever
@@ -16,6 +19,7 @@ local ALL = "*" -- counts the requests of all backends
 local second, counts, previous_counts = 0, {}, {}
 local maxconn
 local next_release = {} -- by backend
+local waits_by_default = {} -- by backend
 -- By backend, as "/name=maxconn/name=maxconn". may_wait stores them, because reject_if_full runs before the
 -- rule that names them. While a backend has no entry, no request has waited, so no limit can be reached.
 local frontend_limits = {}
@@ -143,7 +147,8 @@ end
 local function reject_if_full(txn)
     local info, backend = core.get_info(), txn.f:be_name()
     local not_accepted = txn.f:srv_conn(backend .. "/lb:wait") - txn.f:fe_conn("lb:wait")
-    if info.CurrConns + math.max(0, not_accepted) >= info.Maxconn and not is_old_worker(txn) then
+    local limit = info.Maxconn * (waits_by_default[backend] and DEFAULT_MAX_LOAD or 1)
+    if info.CurrConns + math.max(0, not_accepted) >= limit and not is_old_worker(txn) then
         txn:set_var("txn.lb_no_server", 1)
         note_rejection(txn, backend)
     elseif not is_below_limits(txn, backend, 2) then
@@ -252,6 +257,43 @@ local function remove_last_header(txn, name, side)
     end
 end
 
+local function backends_that_wait_by_default()
+    local found = {}
+    for name, proxy in pairs(core.backends) do
+        local backup = proxy.servers["lb:wait"]
+        if backup and backup:get_stats().sid == DEFAULT_SERVER_ID then
+            waits_by_default[name] = true
+            -- Requests do not wait until this worker has seen a usable server, so a reload prolongs no wait.
+            table.insert(found, { proxy = proxy, backup = backup, is_open = true, closes_at = 0 })
+        end
+    end
+    return found
+end
+
+-- Keep the backup server ready only until DEFAULT_WAIT_MS into an outage. MAINT also ends the current waits.
+local function follow_outage(backend)
+    if backend.proxy:get_stats().act > 0 then
+        backend.closes_at = now_ms() + DEFAULT_WAIT_MS + OUTAGE_POLL_MS
+        if not backend.is_open then
+            backend.backup:set_ready()
+            backend.is_open = true
+        end
+    -- An old worker needs its backup server, which leads to the new worker.
+    elseif backend.is_open and now_ms() >= backend.closes_at and core.get_info().Stopping == 0 then
+        backend.backup:set_maint()
+        backend.is_open = false
+    end
+end
+
+core.register_task(function()
+    local backends = backends_that_wait_by_default()
+    while #backends > 0 do
+        for _, backend in ipairs(backends) do
+            follow_outage(backend)
+        end
+        core.msleep(OUTAGE_POLL_MS)
+    end
+end)
 core.register_action("gossip_reject_if_full", { "http-req" }, reject_if_full)
 core.register_action("gossip_wait_in_listener", { "http-req" }, wait_in_listener, 1)
 core.register_action("gossip_wait_for_server", { "http-req" }, wait_in_backend, 1)

@@ -68,6 +68,13 @@ _CONVERSION = (
     f"{_CONVERSION_KEYWORD} pre-3.1-bug",
     ".endif",
 )
+_RULE_LIMIT_KEYWORD = "tune.max-rules-at-once"
+_RULE_LIMIT = (
+    "# HAProxy pauses a request after 50 rules. In the waiting listener, that pause can crash it.",
+    ".if version_atleast(3.2)",
+    f"{_RULE_LIMIT_KEYWORD} 1000000",
+    ".endif",
+)
 _LOAD_LINE = re.compile(rb"(?m)^[ \t]*lua-load '[^'\n]*/%s'$" % re.escape(COPY_NAME.encode()))
 
 
@@ -79,15 +86,20 @@ def has_just_rejected(backend: str) -> str:
 
 def global_lines(directory: str, keywords: Container[str]) -> tuple[str, ...]:
     """Return the lines that load the script from `directory`. The operator's lines start with `keywords`."""
-    has_conversion = _CONVERSION_KEYWORD in keywords
     return (
         "# wait_for_server: a Lua script holds requests while their backend has no server.",
         ".if !feature(LUA)",
         '.alert "wait_for_server needs an HAProxy with Lua: install such a build, or remove the setting"',
         ".endif",
-        *(() if has_conversion else _CONVERSION),
+        *(() if _CONVERSION_KEYWORD in keywords else _CONVERSION),
+        *(() if _RULE_LIMIT_KEYWORD in keywords else _RULE_LIMIT),
         _load_line(Path(directory, COPY_NAME)),
     )
+
+
+def can_load_from(directory: str) -> bool:
+    """Return whether haproxy.cfg can name a script in `directory`."""
+    return "'" not in directory and directory.isprintable()
 
 
 def loads_script(content: bytes) -> bool:

@@ -1,4 +1,4 @@
-"""Runs the Nomad job without the health check and the soak, as a user of 0.5.0 does."""
+"""Runs the Nomad job without the health check and the soak."""
 
 import pytest
 

@@ -165,9 +165,9 @@ async def test_only_health_endpoints_work_without_the_password():
 async def test_client_that_stalls_in_its_request_is_evicted_for_an_active_one(monkeypatch):
     monkeypatch.setattr(app, "MAX_CONNECTIONS_PER_SOURCE", 1)
     async with running("a", "127.134.1.1", **HTTP) as a:
-        host, _, port = a.site.address.rpartition(":")
+        host, _, port = a.dashboard.address.rpartition(":")
         async with await trio.open_tcp_stream(host, int(port)) as stalled:
-            head = f"GET /v1/members HTTP/1.1\r\nHost: {a.site.address}\r\n".encode()
+            head = f"GET /v1/members HTTP/1.1\r\nHost: {a.dashboard.address}\r\n".encode()
             await stalled.send_all(head)
             await trio.testing.wait_all_tasks_blocked()
             assert (await ask_json(a, "/v1/members"))["observer"] == "a"

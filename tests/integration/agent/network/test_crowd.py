@@ -92,7 +92,7 @@ async def lines_of_each_event(size, folder):
         "encrypt_key": b64encode(bytes(range(32))).decode(),
         "snapshot_path": str(folder / f"snapshot-{size}"),
         "event_handlers": ("member-reap=true",),  # its input is built for every event
-        "panels": [balance],
+        "tasks": [balance],
     }
     async with running("a", "127.0.0.1", **features) as agent, ipc(agent) as subscriber:
         agent.driver.node.swim.deadlines.cancel(ProbeDue())  # the members have no sockets

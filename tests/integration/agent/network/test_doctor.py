@@ -337,6 +337,7 @@ async def test_status_shows_a_cloned_name_until_the_clone_is_renamed_or_gone(aut
         else:
             await trio.sleep(RECENT + 1)
         assert status_text(a) == []
+        assert "name" not in [finding.check for finding in (await a.doctor.examine()).findings]
 
 
 async def test_agent_reports_its_last_join_error_until_it_has_joined(autojump_clock):

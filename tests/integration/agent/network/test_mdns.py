@@ -1,5 +1,6 @@
 """``--discover`` with real multicast DNS, which stays in the test's network namespace."""
 
+import threading
 from pathlib import Path
 
 import pytest
@@ -69,6 +70,27 @@ async def test_discovery_continues_when_its_interface_has_an_address_again(netwo
         await eventually(lambda: not listening_interfaces(), "the sockets to close")
         network.ip("address add 10.0.3.1/32 dev eth1")
         await eventually(lambda: listening_interfaces() == {"eth1/4"}, "new sockets")
+
+
+@pytest.mark.usefixtures("quick")
+async def test_address_changes_leave_no_thread_and_no_traceback(network, caplog):
+    earlier = set(threading.enumerate())
+
+    def new_threads():
+        return [each for each in threading.enumerate() if "zeroconf" in each.name and each not in earlier]
+
+    async def wait_for_new_browser(old):
+        await eventually(lambda: set(new_threads()) - set(old), "a new search")
+        return new_threads()
+
+    async with agent_at("a", "", discover="web"):
+        seen = await wait_for_new_browser([])
+        for change in ("address add 10.0.3.1/32 dev eth1", "link delete eth1"):
+            network.ip(change)
+            seen = await wait_for_new_browser(seen)
+            assert len(seen) == 1
+    await eventually(lambda: not new_threads(), "the threads to end")
+    assert [record.message for record in caplog.records if record.name == "zeroconf"] == []
 
 
 @pytest.mark.needs("ipv6")

@@ -54,6 +54,9 @@ class FakeZeroconf:
     def register_service(self, *_arguments, **_options):
         pass
 
+    def add_service_listener(self, *_arguments):
+        pass
+
     def close(self):
         pass
 
@@ -62,7 +65,6 @@ class FakeZeroconf:
 def library(monkeypatch):
     fake = FakeZeroconf()
     monkeypatch.setattr(zeroconf, "Zeroconf", fake.open)
-    monkeypatch.setattr(zeroconf, "ServiceBrowser", lambda *_arguments, **_options: None)
     return fake
 
 

@@ -65,7 +65,7 @@ def test_crt_list_is_flushed_to_disk_once(host, monkeypatch):
     monkeypatch.setattr(os, "fsync", lambda descriptor: flushed.append(os.fstat(descriptor).st_ino))
     crt_list = Path(open_files(host).published.crt_list)
     open_files(host)
-    assert flushed == [crt_list.stat().st_ino]
+    assert flushed == [crt_list.stat().st_ino, crt_list.parent.stat().st_ino]
 
 
 def test_damaged_crt_list_is_repaired_and_only_the_oldest_other_lists_are_deleted(host):

@@ -51,4 +51,4 @@ class CliRunner:
     def servers(self) -> set[str]:
         """Return the servers in the file."""
         lines = self.file.read_text().splitlines()
-        return {line.split()[1] for line in lines if line.startswith("    server ")}
+        return {line.split()[1] for line in lines if line.startswith("    server ")} - {"lb:wait"}

@@ -42,17 +42,27 @@ def test_history_names_a_member_with_several_services_once():
     assert text.endswith("  web-3 arrived, web-1 arrived")
 
 
+NO_PLAN = {
+    "decided": "",
+    "problem": "",
+    "changes": [],
+    "seconds": 0,
+    "diff": "",
+    "unapplied_edit": "",
+    "frozen": False,
+}
+
+
 def test_untrusted_names_and_file_contents_are_escaped():
     change = {"id": 1, "at": 0, "reason": "web-\udcff\x1b[2J arrived\n2 forged", "digest": ""}
     assert len(format_history({"changes": [change]}).splitlines()) == 1
     assert format_diff({"diff": "+\tlog \x1b[2J\r"}) == "+\tlog \\x1b[2J\\r"
     coming = {"member": "a\nb", "reason": "failed", "successor": ""}
-    response = {"decided": "", "problem": "", "changes": [coming], "seconds": 2.5, "diff": ""}
+    response = NO_PLAN | {"changes": [coming], "seconds": 2.5}
     assert format_plan(response).splitlines()[0] == "in about 2.5 s: a b failed"
 
 
 def test_plan_names_an_edit_of_the_settings_that_is_not_in_effect():
-    response = {"decided": "", "problem": "", "changes": [], "seconds": 0, "diff": ""}
-    assert format_plan(response) == "No changes pending."
-    text = format_plan(response | {"unapplied_edit": "lb.toml has changes"})
+    assert format_plan(NO_PLAN) == "No changes pending."
+    text = format_plan(NO_PLAN | {"unapplied_edit": "lb.toml has changes"})
     assert text == "note: lb.toml has changes\nNo other changes pending."

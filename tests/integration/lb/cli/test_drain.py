@@ -46,7 +46,7 @@ def test_drain_persists_on_all_balancers_until_undrain(tmp_path, capsys):
         eventually(
             lambda: "load balancer lb-1 has failed" in second.status()["headline"], TIMEOUT, "the failure"
         )
-        assert "LOAD BALANCER FAILED: lb-1" in second.status_text()
+        assert "run: gossip force-leave lb-1" in second.status_text()
         assert "will get the command when back: lb-1" in " ".join(
             second.run_command("undrain", "web-2").split()
         )
@@ -78,7 +78,9 @@ def test_commands_report_what_haproxy_does_at_each_balancer(tmp_path, capsys):
         lb_1.ask_haproxy("set server web/web-1 state maint")
         assert "send 'set server web/web-1 state ready'" in run_command("undrain", "web-1")
         lb_1.ask_haproxy("set weight web/web-2 0")
-        assert "NO SERVER" in run_command("status", code=3)
+        assert run_command("status", code=3).startswith(
+            "CRITICAL: web: 1 of 2 servers healthy, 1 drained, but none gets requests"
+        )
         frozen = run_command("freeze")
         assert "no requests for web/web-1: it is in maintenance" in frozen
         assert "NO SERVER" in frozen

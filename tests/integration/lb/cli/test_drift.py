@@ -31,7 +31,7 @@ def test_frozen_balancer_is_reported_as_drifted_until_unfrozen(tmp_path, capsys,
         second.run_command("freeze")
         site.add_host(application=STATIC)
         eventually(lambda: list(first.status()["drifted"]) == ["lb-2"], TIMEOUT, "the drift")
-        assert "DRIFT: lb-2 has had a different server list for" in first.status_text()
+        assert "note: run 'gossip-lb status' on lb-2 (began" in first.status_text()
         assert metric(site.balancers[0], "gossip_lb_config_drift") == 1
         assert "lb-2 has a different server list" in first.status()["headline"]
 

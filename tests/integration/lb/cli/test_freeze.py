@@ -1,6 +1,7 @@
 """``gossip-lb freeze``, ``rollback`` and ``unfreeze``, against a real HAProxy and a real cluster."""
 
 import json
+import signal
 
 import pytest
 
@@ -25,7 +26,7 @@ def test_nothing_changes_from_freeze_or_rollback_until_unfreeze(tmp_path, capsys
             lambda: "+    server web-3 " in operator.run_command("plan"), TIMEOUT, "the plan with web-3"
         )
         assert "updates are frozen" in operator.status()["headline"]
-        assert "FROZEN for" in operator.run_command("status", code=3)
+        assert "note: frozen: " in operator.run_command("status", code=3)
         assert balancer.config.read_bytes() == frozen
 
         *_, before, _last = json.loads(operator.run_command("history", "--format=json"))["changes"]
@@ -42,7 +43,7 @@ def test_nothing_changes_from_freeze_or_rollback_until_unfreeze(tmp_path, capsys
 
         assert operator.run_command("unfreeze") == "unfrozen\n"
         site.wait_until_idle()
-        assert operator.run_command("release") == "not frozen, so there is nothing to unfreeze\n"
+        assert operator.run_command("unfreeze") == "not frozen, so there is nothing to unfreeze\n"
 
         last_host.stop_daemon()
         eventually(lambda: operator.servers() == {"web-1", "web-2"}, TIMEOUT, "web-3 is out")
@@ -54,3 +55,18 @@ def test_nothing_changes_from_freeze_or_rollback_until_unfreeze(tmp_path, capsys
                 assert (row["name"], row["gossip"], row["notes"][0]) == ("web-3", "left", "not in the plan")
                 assert row["haproxy"] != "DRAIN"
         assert "there is no change '99'" in operator.run_command("rollback", "99", code=2)
+
+
+@pytest.mark.haproxy
+def test_status_does_not_blame_an_address_that_a_frozen_haproxy_has_not_tried(tmp_path, capsys):
+    with Site(tmp_path) as site:
+        operator = CliRunner(site.add_balancer().config, capsys)
+        host = site.add_host(application=STATIC)
+        eventually(lambda: "web-1 arrived" in operator.run_command("history"), TIMEOUT, "the server")
+        operator.run_command("freeze")
+        host.flags["service"] = "web=8002"
+        host.restart_daemon()
+        host.signal_application(signal.SIGKILL)
+        eventually(lambda: ":8002" in operator.run_command("plan"), TIMEOUT, "the plan with the new port")
+        eventually(lambda: operator.status()["servers"][0]["haproxy"] == "DOWN", TIMEOUT, "the failed check")
+        assert "connections at" not in json.dumps(operator.status()["findings"])

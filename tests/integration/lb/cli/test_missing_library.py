@@ -13,10 +13,11 @@ def run_without(library, command, folder):
 
 
 @pytest.mark.parametrize("command", ["run", "check"])
-def test_one_line_names_the_missing_extra(command, tmp_path):
-    done = run_without("jinja2", command, tmp_path)
+@pytest.mark.parametrize("library", ["inotify_simple", "jinja2"])
+def test_one_line_names_the_missing_extra(library, command, tmp_path):
+    done = run_without(library, command, tmp_path)
     assert done.returncode == 1
-    assert done.stderr == "gossip-lb: the Python library jinja2 is missing: install 'gossip-agent[lb]'\n"
+    assert done.stderr == f"gossip-lb: the Python library {library} is missing: install 'gossip-agent[lb]'\n"
 
 
 def test_extra_is_not_blamed_for_a_library_that_it_does_not_have(tmp_path):

@@ -22,7 +22,16 @@ SERVER = {
     "since": int((NOW - 90) * 1000),
     "notes": [],
 }
+BACKEND = {
+    "name": "web",
+    "severity": "ok",
+    "summary": "1 of 1 serving",
+    **dict.fromkeys(("servers", "healthy", "serving"), 1),
+    **dict.fromkeys(("drained", "down", "responses_per_second", "errors_per_second"), 0),
+    "routes": [],
+}
 RESPONSE = {
+    "backends": [BACKEND],
     "phase": "observing",
     "since": int((NOW - 7200) * 1000),
     "waits_for": "",
@@ -123,13 +132,13 @@ def test_without_haproxy_the_status_is_broken(tmp_path, capsys):
 
 
 def test_a_hostile_or_long_name_forges_no_line_and_moves_no_column():
-    forged = {**SERVER, "member": "a\n\x1b[2Jweb-2  alive", "notes": ["disputed: \x1b[31m" + "x y " * 30]}
+    forged = {**SERVER, "member": "a\n\x1b[2Jweb-2  alive", "detail": "disputed: \x1b[31m" + "x y " * 30}
     long = {**SERVER, "member": "n" * 100}
     lines = text_of({**RESPONSE, "servers": [SERVER, forged, long]}).splitlines()
     assert "\x1b" not in "".join(lines)
     assert [line for line in lines if len(line) > WIDTH] == ["  " + "n" * 100]
     (column,) = {line.index("alive   UP") for line in lines if "alive   UP" in line}
-    assert column == lines[4].index("GOSSIP")
+    assert [column] == [line.index("GOSSIP") for line in lines if "GOSSIP" in line]
 
 
 def test_status_reports_differing_configuration_digests():
@@ -140,8 +149,11 @@ def test_status_reports_differing_configuration_digests():
 def test_an_ordinary_change_is_no_difference_and_a_failed_render_is_not_the_desired_configuration():
     changing = text_of({**RESPONSE, "digests": {"file": "b", "worker": "a", "plan": "b"}})
     assert "a change is being applied" in changing
-    stuck = text_of({**RESPONSE, "problem": "no render", "problem_since": int(NOW - 30) * 1000})
-    assert "problem for 30 s: no render\nHAProxy runs an earlier configuration" in stuck
+    finding = {"kind": "configuration", "subject": "", "text": "stuck", "severity": "warning"}
+    findings = [finding | {"cause": "no render", "since": int(NOW - 30) * 1000}]
+    stuck = text_of({**RESPONSE, "problem": "no render", "findings": findings})
+    assert "note: no render (began 30 s ago)\n" in stuck
+    assert "HAProxy runs an earlier configuration" in stuck
 
 
 def test_ages_have_one_unit():

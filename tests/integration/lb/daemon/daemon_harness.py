@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import trio
 
-from gossip.agent.service import EXIT_LEFT
+from gossip.agent.agent import EXIT_LEFT
 from lb.cli.api_client import request_balancer
 from lb.daemon.daemon import open_daemon
 from lb.daemon.reloads import SettingsSource

@@ -7,7 +7,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from gossip.agent.service import EXIT_FAILED, EXIT_LEFT
+from gossip.agent.agent import EXIT_FAILED, EXIT_LEFT
 from lb.daemon.reloads import SettingsSource
 from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile
 from lb.haproxy.sync.freeze import write_freeze

@@ -14,6 +14,7 @@ from lb.daemon.reloads import SettingsSource
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile
 from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
+from lb.settings.lost_file import record_settings_file
 from lb.site.host_facts import validator_of
 from tests.integration.lb.run_harness import lb_config, prepare, settings_of
 from tests.integration.lb.user_config_harness import get
@@ -126,6 +127,14 @@ def test_after_a_failure_haproxy_serves_the_last_good_file_and_the_invalid_file_
     assert host.start_after_failure()
     host.assert_serves()
     assert site.config.read_text() == "invalid\n"
+
+
+def test_haproxy_starts_after_the_loss_of_the_file_that_had_start_haproxy(host, site, monkeypatch) -> None:
+    monkeypatch.setenv("GOSSIP_SETTINGS_DIR", str(site.directory))
+    record_settings_file(host.settings, site.config, os.environ)
+    host.settings.unlink()
+    assert start_after_failure({"config_path": str(site.config)}, None)
+    host.assert_serves()
 
 
 def test_after_a_failure_a_missing_file_is_restored(host, site) -> None:

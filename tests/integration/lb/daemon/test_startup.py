@@ -113,7 +113,7 @@ async def test_an_ipv6_port_that_another_program_has_taken_is_removed_unless_fro
         freeze(site)
     with socket.create_server(("::1", site.port), family=socket.AF_INET6):
         await start(site)
-    assert (b"::1" in site.config.read_bytes()) is is_frozen
+    assert (f"::1]:{site.port}".encode() in site.config.read_bytes()) is is_frozen
 
 
 async def test_the_script_that_the_file_loads_is_restored(site) -> None:

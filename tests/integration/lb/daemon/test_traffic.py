@@ -12,31 +12,14 @@ from lb.policy.rotation import Cause
 from lb.policy.view import CheckState, ServerName
 from lb.system.probes import Reaction
 from tests.integration.lb.daemon.daemon_harness import records, wait_for_polls
+from tests.integration.lb.daemon.traffic_harness import HOUR, fail_request, is_drained, is_in_rotation
 from tests.integration.lb.log_events import logged, messages
-from tests.integration.lb.run_harness import Balanced, balancing
+from tests.integration.lb.run_harness import balancing
 from tests.integration.lb.user_config_harness import get
 from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
 from tests.support.waiting import TIMEOUT, Retry, eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
-
-HOUR = 3600.0
-
-
-async def is_drained(scene: Balanced, server: str) -> bool:
-    return (await scene.haproxy.observer.view()).servers[ServerName("web", server)].is_drained
-
-
-async def is_in_rotation(scene: Balanced, server: str) -> bool:
-    return not await is_drained(scene, server)
-
-
-async def fail_request(stream: trio.SocketStream) -> None:
-    try:
-        if await stream.receive_some():
-            await stream.send_all(b"HTTP/1.1 500 Error\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
-    except trio.BrokenResourceError:
-        pass  # HAProxy resets the connections of its health checks
 
 
 async def test_an_ejection_ends_with_its_setting_and_with_gossip_lb(site, caplog, monkeypatch) -> None:
@@ -62,7 +45,7 @@ async def test_an_ejection_ends_with_its_setting_and_with_gossip_lb(site, caplog
             assert ejected.others_failed.startswith("0/")
             assert 0 < getattr(ejected, "for") <= HOUR
 
-            await scene.reload(start_haproxy=False)
+            await scene.reload(start_haproxy=False, backend={"web": {"eject": False}})
             await eventually_async(partial(is_in_rotation, scene, "bad"))
             assert "ejection is off" in records(caplog, "ejection ended")[-1].reason
             assert {record.server for record in logged(caplog, "lb.eject")} == {"web/bad"}
@@ -159,9 +142,9 @@ async def test_the_connections_to_a_vanished_host_are_closed(site, caplog, monke
     monkeypatch.setattr("lb.daemon.vanished_hosts.find_reactions", drop_all_packets)
     monkeypatch.setattr("lb.daemon.vanished_hosts.PROBE_INTERVAL", 0.1)
     monkeypatch.setattr("lb.policy.traffic.vanished.CLOSE_AFTER", 0)
-    monkeypatch.setattr("lb.policy.traffic.vanished.REDISPATCH_TIME", -HOUR)
     (listener,) = await trio.open_tcp_listeners(0, host=HOST)
-    settings = {"health_check_interval": "100ms", "haproxy": {"timeout_server": "1h"}}
+    timeouts = {"timeout_server": "1h", "timeout_connect": "1h"}
+    settings = {"health_check_interval": "100ms", "haproxy": timeouts}
     async with listener, web_servers("good") as ports, balancing(site, **settings) as scene:
         await scene.join_server("lost", listener.socket.getsockname()[1])
         await scene.runs("lost")

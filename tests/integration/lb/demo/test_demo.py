@@ -545,12 +545,12 @@ async def test_cleanup_stops_haproxy_even_if_the_load_balancer_has_died(folder: 
 def test_demo_fails_if_the_load_balancer_cannot_start(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setenv("GOSSIP_LB_MIN_BACKENDS", "nonsense")
+    monkeypatch.setenv("GOSSIP_LB_MIN_SERVERS", "nonsense")
     monkeypatch.setattr("tempfile.tempdir", str(folder))
     assert gossip_lb(["demo"]) == 1
     out = capsys.readouterr().out
     assert "DEMO FAILED: " in out
-    assert "environment variable GOSSIP_LB_MIN_BACKENDS: expected a whole number, got 'nonsense'" in out
+    assert "environment variable GOSSIP_LB_MIN_SERVERS: expected a whole number, got 'nonsense'" in out
 
 
 def test_demo_without_haproxy_says_what_to_install(

@@ -189,7 +189,7 @@ async def test_missing_haproxy_is_neither_ready_nor_rerouted(site: HAProxySite, 
 
 def test_stale_states_are_removed_even_on_a_full_disk(site: HAProxySite, monkeypatch) -> None:
     state_file = site.sockets.state_file
-    monkeypatch.setattr("tempfile.mkstemp", failing(errno.ENOSPC))
+    monkeypatch.setattr("os.replace", failing(errno.ENOSPC))
     site.haproxy.reset_state_file()
     assert not state_file.exists()
     state_file.write_bytes(EMPTY_STATE + b"stale\n")
@@ -198,6 +198,6 @@ def test_stale_states_are_removed_even_on_a_full_disk(site: HAProxySite, monkeyp
     state_file.chmod(0o400)
     with pytest.raises(HAProxyError, match="cannot empty the state file"):
         site.haproxy.reset_state_file()
-    monkeypatch.setattr("tempfile.mkstemp", failing(errno.EACCES))
+    monkeypatch.setattr("os.replace", failing(errno.EACCES))
     with pytest.raises(HAProxyError, match="cannot write the state file"):
         site.haproxy.reset_state_file()

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lb.haproxy.api.command_socket import CommandSocket
-from lb.haproxy.backend.old_worker_routing import NO_SERVER, legacy_commands, map_entries, use_server_rule
+from lb.haproxy.backend.old_worker_routing import map_entries, use_server_rule
 from lb.haproxy.backend.waiting.script import COPY_NAME, SCRIPT
 from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.render.backend_settings import BackendSettings
@@ -29,7 +29,6 @@ from tests.unit.lb.haproxy.api.views import row, servers
 UP, DRAIN, DOWN = (row(status) for status in ("UP", "DRAIN", "DOWN"))
 BACKUP = row("UP", bck=1)
 RULE = use_server_rule("web").encode()
-RULE_OF_0_9_0 = b"use-server %[var(proc.lb_use_web)] if { var(proc.lb_use_web) -m found }"
 THREE = dict.fromkeys("abc", "")
 IP_MINTTL = 21  # <linux/in.h>
 
@@ -39,35 +38,25 @@ def slots_by_server(old, current):
 
 
 @pytest.mark.parametrize(
-    ("old", "current", "targets", "legacy_target"),
+    ("old", "current", "targets"),
     [
-        ((UP, UP), (UP, UP), "", None),
-        ((DRAIN, DOWN, UP), (DRAIN, DOWN, UP), "", None),
-        ((UP, UP), (), "", None),
-        ((UP, UP), (DRAIN, UP), "b", "b"),
-        ((UP, UP), (DOWN, UP), "b", None),
-        ((UP, DRAIN, DOWN), (DRAIN, UP, UP), "b", "b"),
-        ((UP, UP), (DRAIN, DRAIN), [WAIT_NAME], WAIT_NAME),
-        ((UP, UP), (row("UP", addr="10.0.0.9:80"), UP), "b", "b"),
-        ((UP, UP, UP), (DRAIN, UP, row("UP", weight=2)), "bc", "c"),
-        ((UP, UP, UP), (DRAIN, row("UP", weight=0), UP), "c", "c"),
-        ((UP, UP, BACKUP), (DRAIN, UP, BACKUP), "b", "b"),
-        ((UP, BACKUP), (DRAIN, BACKUP), "b", "b"),
-        ((UP, BACKUP), (DOWN, BACKUP), "b", NO_SERVER),
+        ((UP, UP), (UP, UP), ""),
+        ((DRAIN, DOWN, UP), (DRAIN, DOWN, UP), ""),
+        ((UP, UP), (), ""),
+        ((UP, UP), (DRAIN, UP), "b"),
+        ((UP, UP), (DOWN, UP), "b"),
+        ((UP, DRAIN, DOWN), (DRAIN, UP, UP), "b"),
+        ((UP, UP), (DRAIN, DRAIN), [WAIT_NAME]),
+        ((UP, UP), (row("UP", addr="10.0.0.9:80"), UP), "b"),
+        ((UP, UP, UP), (DRAIN, UP, row("UP", weight=2)), "bc"),
+        ((UP, UP, UP), (DRAIN, row("UP", weight=0), UP), "c"),
+        ((UP, UP, BACKUP), (DRAIN, UP, BACKUP), "b"),
+        ((UP, BACKUP), (DRAIN, BACKUP), "b"),
+        ((UP, BACKUP), (DOWN, BACKUP), "b"),
     ],
 )
-def test_old_worker_is_routed_to_the_servers_in_rotation(old, current, targets, legacy_target):
-    tables = servers(*old), servers(*current)
-    assert set(slots_by_server(*tables)) == set(targets)
-    expected = [f"set var proc.lb_use_web str({legacy_target})"] if legacy_target else []
-    assert list(legacy_commands(*tables)) == expected
-
-
-def test_workers_of_an_earlier_release_are_spread_over_the_servers_with_safe_names():
-    unsafe = {ServerName("web", "x);stop"): ServerView(Traffic.ACTIVE, weight=256)}
-    old, current = servers(UP, UP, UP) | unsafe, servers(DRAIN, UP, UP) | unsafe
-    targets = {line.split()[-1] for pid in range(100, 110) for line in legacy_commands(old, current, pid)}
-    assert targets == {"str(b)", "str(c)"}
+def test_old_worker_is_routed_to_the_servers_in_rotation(old, current, targets):
+    assert set(slots_by_server(servers(*old), servers(*current))) == set(targets)
 
 
 @given(st.lists(st.integers(1, 256), min_size=1), st.integers(1, 40))
@@ -119,11 +108,10 @@ async def old_worker(site: HAProxySite, content: bytes, next_content: bytes = b"
 @pytest.mark.haproxy
 @pytest.mark.trio
 class TestClients:
-    @pytest.mark.parametrize("rule", [RULE, RULE_OF_0_9_0], ids=["current", "upgrade"])
-    async def test_reach_the_backup_only_while_it_is_in_use(self, site, rule):
+    async def test_reach_the_backup_only_while_it_is_in_use(self, site):
         lines = {"sorry": "backup", "zero": "weight 0", "a": "", "b": ""}
         async with web_servers(*lines) as ports:
-            content = configuration(site, ports, lines).replace(RULE, rule)
+            content = configuration(site, ports, lines)
             async with old_worker(site, content) as worker:
                 for command, expected in (
                     ("set server web/a state drain", {"b"}),

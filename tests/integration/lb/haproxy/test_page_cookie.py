@@ -21,32 +21,39 @@ def site(request, tmp_path_factory):
         yield site
 
 
-def get(site, **headers):
+def get(site, method="GET", **headers):
     """Return the server that has responded, and the page cookies that were set."""
-    reply = site.send(headers={"Reply-Header": "Cache-Control: max-age=9", **headers}).result()
+    reply = site.send(method, headers={"Reply-Header": "Cache-Control: max-age=9", **headers}).result()
     assert [value for name, value in reply.headers if name == "cache-control"] == ["max-age=9"]
     [server] = (name for name, each in site.applications.items() if b'"port": %d' % each.port in reply.body)
     return server, {value for name, value in reply.headers if name == "set-cookie"}
 
 
-def test_pages_are_balanced_in_spite_of_the_cookie_and_name_their_servers(site):
-    results = [get(site, **PAGE, Cookie="p=a") for _ in range(6)]
+@pytest.mark.parametrize("method", ["GET", "POST"])
+def test_pages_are_balanced_in_spite_of_the_cookie_and_name_their_servers(site, method):
+    results = [get(site, method, **PAGE, Cookie="p=a") for _ in range(6)]
     assert Counter(server for server, _ in results) == {"a": 3, "b": 3}
     for server, cookies in results:
         assert cookies == {f"p={server}; Max-Age=30; {ATTRIBUTES}", f"p.loading=1; Max-Age=2; {ATTRIBUTES}"}
 
 
 @pytest.mark.parametrize("accept", ["*/*", "text/css,*/*;q=0.1", "application/json"])
-def test_other_requests_follow_the_cookie_and_never_set_it(site, accept):
+def test_other_gets_follow_the_cookie_and_never_set_it(site, accept):
     assert [get(site, Accept=accept, Cookie="x=1; p=b") for _ in range(4)] == [("b", set())] * 4
     assert sorted(get(site, Accept=accept) for _ in range(2)) == [("a", set()), ("b", set())]
 
 
+def test_posts_of_scripts_are_balanced_and_leave_the_cookie_alone(site):
+    results = [get(site, "POST", Accept="*/*", Cookie="p=b; p.loading=1") for _ in range(2)]
+    assert sorted(results) == [("a", set()), ("b", set())]
+
+
+@pytest.mark.parametrize("method", ["GET", "POST"])
 @pytest.mark.parametrize(
     "headers", [{"Cookie": "p=b; p.loading=1"}, {"Cookie": "p=b", "Sec-Fetch-Dest": "iframe"}]
 )
-def test_page_follows_a_loading_page_and_does_not_prolong_that_time(site, headers):
-    results = [get(site, **PAGE, **headers) for _ in range(4)]
+def test_page_follows_a_loading_page_and_does_not_prolong_that_time(site, method, headers):
+    results = [get(site, method, **PAGE, **headers) for _ in range(4)]
     assert results == [("b", {f"p=b; Max-Age=30; {ATTRIBUTES}"})] * 4
 
 

@@ -26,6 +26,7 @@ from lb.policy.view import NO_BACKEND, ServerName
 from tests.integration.lb.haproxy.waiting_site import CLIENT, KINDS, STORED, USER_CONFIG, WaitingSite
 from tests.support.certificates import issue
 from tests.support.real_haproxy import HOST
+from tests.support.releases import LAST_RELEASE
 from tests.support.waiting import TIMEOUT, eventually
 
 pytestmark = pytest.mark.haproxy
@@ -44,6 +45,8 @@ UPGRADE = (
     b"GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n"
     b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
 )
+
+MARKED = STORED / f"marked-{LAST_RELEASE}"
 
 
 @pytest.fixture(params=KINDS)
@@ -128,11 +131,11 @@ def test_request_to_an_old_worker_with_a_server_does_not_wait(generated, lines):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("script", [STORED / "marked-5813b07" / COPY_NAME, SCRIPT], ids=["old", "new"])
-def test_request_that_waits_with_the_lines_of_0_6_0_reaches_the_next_worker(user_managed, script):
+@pytest.mark.parametrize("script", [MARKED / COPY_NAME, SCRIPT], ids=["old", "new"])
+def test_request_that_waits_with_the_lines_of_the_last_release_reaches_the_next_worker(user_managed, script):
     user_managed.start(servers=())
     files = user_managed.files
-    config = (STORED / "marked-5813b07/haproxy.cfg").read_text()
+    config = (MARKED / "haproxy.cfg").read_text()
     local = {
         f"/srv/lb/{COPY_NAME}": script,
         "/run/haproxy/admin.sock": files.sockets.admin,

@@ -27,14 +27,15 @@ from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import Renderer
+from lb.haproxy.render.variables import HostFacts
 from tests.support import haproxy_program
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
+from tests.support.rendering import RELEASED_TEMPLATE
 from tests.support.waiting import TIMEOUT, eventually
 
 CLIENT = f"{HOST}7"
 STORED = Path(__file__).parents[3] / "compat/files"
-OLD_TEMPLATE = STORED / "template-a4489ae.j2"
-KINDS = ("generated", "template of 0.5.0", "user-managed")
+KINDS = ("generated", "released template", "user-managed")
 USER_CONFIG = """global
     zero-warning
     maxconn 1000
@@ -160,6 +161,7 @@ class WaitingSite(ExitStack):
         self.applications = {}
         self.pool = self.enter_context(ThreadPoolExecutor(64))
         self.log = directory / "log"
+        self.script = SCRIPT.read_text()
 
     def start(self, *lines, wait="5m", servers=("a",), user_config=USER_CONFIG, **settings):
         """Start HAProxy and the `servers`. `lines` are the operator's lines in the backend."""
@@ -173,9 +175,9 @@ class WaitingSite(ExitStack):
         else:
             web = replace(config.backend.get("web", BackendSettings()), lines=lines)
             config = replace(config, backend={**config.backend, "web": web})
-            template = None if self.kind == "generated" else OLD_TEMPLATE.read_text()
-            self.files.renderer = Renderer(config, template)
-        (self.files.directory / COPY_NAME).write_bytes(SCRIPT.read_bytes())
+            template = None if self.kind == "generated" else RELEASED_TEMPLATE.read_text()
+            self.files.renderer = Renderer(config, template, HostFacts(has_lua=True))
+        (self.files.directory / COPY_NAME).write_text(self.script)
         self.files.sockets.state_file.write_bytes(EMPTY_STATE)
         self._write(servers)
         command = haproxy_program.command_line(self.files.config, options=["-W"])
@@ -183,12 +185,16 @@ class WaitingSite(ExitStack):
         self.callback(self._stop)
         eventually(lambda: self.row("BACKEND"), what=self.log.read_text)
 
+    def add_application(self, name):
+        application = self.applications[name] = Application()
+        self.callback(application.stop)
+        application.start()
+        return application
+
     def _write(self, servers):
         for name in servers:
             if name not in self.applications:
-                application = self.applications[name] = Application()
-                self.callback(application.stop)
-                application.start()
+                self.add_application(name)
         self.files.config.write_bytes(
             self.files.content({name: self.applications[name].port for name in servers})
         )

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 import trio
 
-from gossip.agent import unchecked
+from gossip.agent import docker_dns, unchecked
 from gossip.drain.name_suffixes import PENDING_SUFFIX
 from tests.integration.agent.harness import join, running
 from tests.integration.lb.run_harness import balancing
@@ -42,10 +42,10 @@ async def container(name: str, port: int):
         dns.bind((HOST, 0))
         dns.settimeout(TIMEOUT)
         patch.setattr(unchecked, "IS_IN_IMAGE", True)
-        patch.setattr(unchecked, "DOCKER_DNS", dns.getsockname())
-        patch.setattr(unchecked, "DNS_TIMEOUT", TIMEOUT)
+        patch.setattr(docker_dns, "DOCKER_DNS", dns.getsockname())
+        patch.setattr(docker_dns, "DNS_TIMEOUT", TIMEOUT)
         files = {"/etc/resolv.conf": f"nameserver {HOST}", "/etc/hosts": hosts}
-        patch.setattr(unchecked, "read_file", files.get)
+        patch.setattr(docker_dns, "read_file", files.get)
         query = pool.submit(respond)
         async with running("new", HOST, tags={"svc.web": str(port)}) as agent:
             assert query.result().endswith(QUESTION)

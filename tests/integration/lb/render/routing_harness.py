@@ -11,21 +11,14 @@ from lb.haproxy.render.renderer import Renderer, default_template
 from lb.policy.plan import make_plan
 from lb.settings.loader import load_lb_config
 from tests.support import haproxy_program
-from tests.support.paths import ROOT
 from tests.support.real_haproxy import HOST, free_port
 from tests.support.waiting import TIMEOUT, accepts_connections, eventually
 
-_RELEASED = (ROOT / "tests/compat/files/template-432d58f.j2").read_text()
-_PRINT_RULES = "{% for rule in route_rules %}\n    {{ rule|safe }}\n{% endfor %}\n"
 TEMPLATES = {
     "built-in": default_template(),
     "restricted socket": default_template().replace(" mode 660 level admin", " mode 660 level user"),
-    "released": _RELEASED,
-    "short conditions": _RELEASED.replace("route.condition", "route.short_condition").replace(
-        "{% for route in", _PRINT_RULES + "{% for route in"
-    ),
 }
-"""Templates by name. "built-in" looks the routes up in a map, and "short conditions" has a rule for each."""
+"""Templates by name. "built-in" looks the routes up in a map, and "restricted socket" has a rule for each."""
 
 _REPLY_RULE = b'    http-request return status 200 hdr reply "%[be_name] %[url,sha1,hex]" if TRUE'
 

@@ -113,11 +113,7 @@ def test_path_with_too_many_parent_segments_matches_no_path_route(haproxy):
     assert send(haproxy.port, "a.example", at_limit) == reply_of(BACKEND_OF["a.example/api"], at_limit)
 
     beyond = f"{at_limit}/.."
-    reply = send(haproxy.port, "a.example", beyond)
-    if haproxy.template == "released":  # it has no rule that rejects the request
-        assert reply == reply_of(BACKEND_OF["a.example"], beyond)
-    else:
-        assert reply == "400"
+    assert send(haproxy.port, "a.example", beyond) == "400"
 
 
 # --- the map against the rules, for random route tables
@@ -147,7 +143,7 @@ def test_lookup_chooses_the_same_backend_as_one_rule_for_each_route(tmp_path_fac
     table = {route: f"b{number}" for number, route in enumerate(sorted(routes))}
     with (
         serving(table, "built-in", tmp_path_factory.mktemp("lookup")) as lookup_port,
-        serving(table, "short conditions", tmp_path_factory.mktemp("rules")) as rules_port,
+        serving(table, "restricted socket", tmp_path_factory.mktemp("rules")) as rules_port,
     ):
         for _ in range(100):
             host, target = rng.choice(NEAR_HOSTS + ODD_HOSTS), rng.choice(NEAR_TARGETS + ODD_TARGETS)

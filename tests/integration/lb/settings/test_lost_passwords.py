@@ -12,13 +12,13 @@ from gossip.errors import ConfigError
 from lb.daemon.startup import without_servers
 from lb.haproxy.files.config_file import GOOD_NAME
 from lb.haproxy.files.origin import FileOnDisk
+from lb.haproxy.render.renderer import default_template
+from lb.settings.lost_file import RECORD_NAME
 from lb.site.advice import advise
 from lb.site.load import prepare_site
 from tests.integration.lb.run_harness import lb_config, prepare
 from tests.support.certificates import issue
 from tests.support.http_client import request
-from tests.support.paths import ROOT
-from tests.support.readme import README
 from tests.support.site import HTTP_PORT, Balancer, Site
 from tests.support.waiting import TIMEOUT, accepts_connections, eventually
 
@@ -26,7 +26,6 @@ pytestmark = pytest.mark.haproxy
 
 PUBLIC = '[lb.backend.web]\nsticky_cookie = "server"\n'
 PROTECTED = f'{PUBLIC}basic_auth = "ann:sesame"\n'
-OLD_TEMPLATE = f'lb.template = "{ROOT}/tests/compat/files/template-432d58f.j2"\n{PROTECTED}'
 VARIABLE = "GOSSIP_LB_BACKEND_WEB_BASIC_AUTH"
 LOGGED = "the new configuration removes a password"
 PRINTED = "warning: the new configuration removes the password of backend web from all paths"
@@ -39,28 +38,35 @@ def make_unreadable(path: Path) -> None:
     path.symlink_to(path.name)  # unlike a mode, a loop stops root too
 
 
+def use_template_without_passwords(file: Path) -> None:
+    template = file.with_name("old.j2")
+    template.write_text(default_template().replace("backend.rules", "[]"))
+    file.write_text(f'lb.template = "{template}"\n{PROTECTED}')
+
+
 class Loss(NamedTuple):
     """What happens to lb.toml, and the status that a client gets after a reload and after a start."""
 
     damage: Callable[[Path], object]
     after_reload: int
     after_start: int
-    is_named: bool = False  # by GOSSIP_LB_CONFIG, as on the README's site
+    is_named: bool = False  # by GOSSIP_LB_CONFIG
 
 
 LOSSES = {
     "unreadable directory": Loss(lambda file: make_unreadable(file.parent), ASKS, ASKS),
     "unreadable file": Loss(make_unreadable, ASKS, ASKS),
-    "missing": Loss(Path.unlink, ASKS, ADMITS),
+    "missing": Loss(Path.unlink, ASKS, ASKS),
+    "missing directory": Loss(lambda file: shutil.rmtree(file.parent), ASKS, ASKS),
     "invalid": Loss(lambda file: file.write_text(PROTECTED[:-2]), ASKS, ASKS),
     "wrong table": Loss(lambda file: file.write_text(PROTECTED.replace("backend", "backends")), ASKS, ASKS),
-    "old template": Loss(lambda file: file.write_text(OLD_TEMPLATE), ASKS, ASKS),
+    "old template": Loss(use_template_without_passwords, ASKS, ASKS),
     "empty": Loss(lambda file: file.write_text(""), ADMITS, ADMITS),
     "on purpose": Loss(lambda file: file.write_text(PUBLIC), ADMITS, ADMITS),
     "fewer paths": Loss(lambda file: file.write_text(f'{PROTECTED}basic_auth_paths = "/a"'), ADMITS, ADMITS),
 }
 LOSSES |= {
-    f"README, {name}": Loss(LOSSES[name].damage, ASKS, ASKS, is_named=True)
+    f"named, {name}": Loss(LOSSES[name].damage, ASKS, ASKS, is_named=True)
     for name in ("unreadable directory", "unreadable file", "missing", "invalid")
 }
 
@@ -102,8 +108,37 @@ def expect(balancer: Balancer, status: int, *, removals: int) -> None:
     assert "sesame" not in balancer.log()
 
 
-def test_the_readme_names_its_settings_file():
-    assert "GOSSIP_LB_CONFIG: /etc/gossip/lb.toml" in README.read_text()
+@pytest.mark.parametrize("way_out", ["empty file", "deleted record"])
+def test_a_lost_file_stops_a_start_until_the_operator_gives_it_up(balancer, way_out):
+    file = start(balancer, PROTECTED)
+    file.unlink()
+    assert f"FAIL the settings can be read: cannot read {file}" in output_of(balancer, "check")
+    balancer.kill_daemon()
+    assert not balancer.try_start_daemon()
+    record = balancer.config.with_name(RECORD_NAME)
+    assert f"leave an empty file, or delete {record}" in balancer.log()
+    expect(balancer, ASKS, removals=0)
+    if way_out == "empty file":
+        file.touch()
+    else:
+        record.unlink()
+    assert balancer.try_start_daemon()
+    expect(balancer, ADMITS, removals=1)
+
+
+def test_a_site_needs_no_file_until_a_reload_has_read_one(balancer):
+    file = balancer.folder / "lb/lb.toml"
+    file.parent.mkdir()
+    balancer.env |= {"GOSSIP_SETTINGS_DIR": str(file.parent)}
+    balancer.start("", None)
+    balancer.restart_daemon()
+    expect(balancer, ADMITS, removals=0)
+    file.write_text(PROTECTED)
+    eventually(lambda: balancer.command("reload").returncode == 0, TIMEOUT, balancer.log)
+    file.unlink()
+    balancer.kill_daemon()
+    assert not balancer.try_start_daemon()
+    expect(balancer, ASKS, removals=0)
 
 
 @pytest.mark.system

@@ -44,8 +44,8 @@ frontend http
 {% for bind in config.frontends[0].binds %}
     bind {{ bind|safe }}
 {% endfor %}
-{% for route in config.routes %}
-    use_backend {{ route.backend }} if {{ route.condition|safe }}
+{% for line in config.frontends[0].rules + route_lookup + route_table %}
+    {{ line|safe }}
 {% endfor %}
 {% for backend in backends %}
 backend {{ backend.name }}

@@ -23,6 +23,7 @@ from lb.haproxy.render.render_config import RENDER_ONLY, RenderConfig
 from lb.haproxy.render.renderer import default_template
 from lb.haproxy.render.table_key import keys_of
 from lb.policy.plan import Registration, make_plan
+from lb.policy.traffic.inputs import Eject
 from lb.settings.config import LbConfig
 from lb.settings.loader import load_lb_config
 from lb.site.host_facts import validator_of
@@ -36,6 +37,7 @@ BASE = {
     "master_socket": "$DIR/m.sock",
     "acme_directory": AUTHORITY,
     "listen": ["127.0.0.1:80"],
+    "wait_for_server": "off",  # otherwise many keys would also change the listener in which requests wait
     "backends": ["web", "api", "db", "mq"],
     "backend.db.tcp_listen": ["127.0.0.1:5432"],
     "backend.mq.tcp_listen": ["127.0.0.1:5672"],
@@ -92,7 +94,7 @@ GENERAL = {
             FRONTEND: [
                 f"acl trusted_proxy src {NETWORK}",
                 "if trusted_proxy",
-                "unless trusted_proxy",
+                "if !trusted_proxy",
             ]
         },
         HTTPS,
@@ -164,7 +166,7 @@ OF_BACKEND = {
     "balance": Row("first", {OWN: ["balance first"]}),
     "sticky_cookie": Row(
         "OWN",
-        {OWN: ["cookie OWN insert", "use-server %[req.cook(OWN)]", ...]},
+        {OWN: ["cookie OWN insert", ...]},
         {"backend.web.sticky_cookie": "WEB"},
     ),
     "page_cookie": Row("OWN", {OWN: ["OWN=%s", "req.cook(OWN)", ...]}, {"backend.web.page_cookie": "WEB"}),
@@ -204,12 +206,15 @@ PASSED_ON = {
     "reconcile_interval": ("17s", "settings.deployment.reconcile_interval", 17),
     "arrive_quiet": ("17ms", "settings.settle.quiet", 0.017),
     "arrive_at_most": ("17s", "settings.settle.at_most", 17),
-    "min_backends": (17, "settings.settle.min_backends", 17),
     "min_servers": (17, "settings.settle.min_backends", 17),
     "backend.api.max_unavailable": (7, "plan.max_unavailable_by_backend", {"api": "7"}),
     "backend.db.max_unavailable": (7, "plan.max_unavailable_by_backend", {"db": "7"}),
     "backend.api.wait_for_server": ("23s", "plan.waits", {"api": 23}),
-    "backend.api.eject": (True, "eject_settings", {"web": False, "api": True, "db": False, "mq": False}),
+    "backend.api.eject": (
+        True,
+        "eject_settings",
+        dict.fromkeys(("web", "db", "mq"), Eject.DEAD) | {"api": Eject.FAILING},
+    ),
 }
 """Keys that other components read from the `Site`: a value, the attribute, and the attribute's value."""
 
@@ -243,7 +248,6 @@ NEED_A_PROCESS = {
     "reload_timeout": "daemon/test_timeouts.py",
 }
 """Keys whose effect shows only in a running load balancer, and the file that tests it in `make test`."""
-OBSOLETE = {"arrive_calm", "join_wait"}
 
 
 def backend_keys() -> list[tuple[str, str]]:
@@ -312,7 +316,7 @@ def test_every_declared_key_has_a_row():
     declared |= {f"https.{key}" for key in keys_of(HttpsSettings)}
     declared |= {f"backend.{name}.{key}" for name, key in backend_keys()}
     rendered = {key for _, key, _ in (case.values for case in cases())}
-    assert declared == {*rendered, *PASSED_ON, *OF_CERTIFICATES, *OF_VALIDATOR, *NEED_A_PROCESS, *OBSOLETE}
+    assert declared == {*rendered, *PASSED_ON, *OF_CERTIFICATES, *OF_VALIDATOR, *NEED_A_PROCESS}
 
 
 @pytest.mark.parametrize(("backend", "key", "row"), list(cases()))

@@ -20,7 +20,6 @@ from tests.support.real_haproxy import HOST
 ONE_ROUTE = {SHOP: "web"}
 TWO_ROUTES = {ADMIN: "web", SHOP: "web"}  # the health check would now use ADMIN
 PRINTS_RULES = "{% for rule in backend.check_rules %}\n{{ rule|safe }}\n{% endfor %}"
-PRINTS_HOST = "http-check send hdr Host {{ backend.health_check_host }} hdr X-Forwarded-Proto https"
 
 
 class Application(BaseHTTPRequestHandler):
@@ -124,26 +123,17 @@ def test_take_over_does_not_keep_the_headers_of_the_operators_health_check(host,
     assert check_headers(site) == {"Host": SHOP}
 
 
-@pytest.mark.parametrize(
-    ("headers", "path", "expected"),
-    [
-        (PRINTS_RULES, "/shop", SHOP),
-        (PRINTS_HOST, "/shop", SHOP),
-        (PRINTS_HOST, "/https", ADMIN),
-        ("", "/shop", None),
-    ],
-    ids=["all headers", "only the host", "its own X-Forwarded-Proto", "no headers"],
-)
-def test_template_keeps_only_the_headers_that_it_takes_from_gossip_lb(host, port, headers, path, expected):
-    flags = {"template": template(host, headers), "health_check": path}
+def test_template_keeps_the_headers_that_its_servers_need(host, port):
+    flags = {"template": template(host, PRINTS_RULES), "health_check": "/shop"}
     found = on_disk(rendered(host.generated(routes=ONE_ROUTE, **flags), port))
     site = host.generated("", found, routes=TWO_ROUTES, **flags)
-    assert check_headers(site).get("Host") == expected
-    assert len(site.warnings) == (expected == SHOP)
+    assert check_headers(site)["Host"] == SHOP
+    assert len(site.warnings) == 1
 
 
 def test_settings_that_the_template_does_not_print_get_a_warning(host):
     text = """
+        backend.web.health_check = "/up"
         backend.web.health_check_https = true
         backend.app.eject = true
         haproxy.timeout_client = "9s"
@@ -151,7 +141,8 @@ def test_settings_that_the_template_does_not_print_get_a_warning(host):
     path = template(host)
     unprinted = f"timeout_client has no effect: {path} does not print it"
     assert host.generated(text, template=path, backends=("web", "app")).warnings == (
-        f"health_check_https in [lb.backend.web] has no effect: {path} does not print backend.check_rules",
+        "health_check_host or health_check_https in [lb.backend.web] has no effect: "
+        f"{path} does not print it",
         unprinted,
     )
     assert host.generated(text, template=template(host, PRINTS_RULES), backends=("web", "app")).warnings == (
@@ -176,16 +167,14 @@ def test_port_includes_ipv6_unless_another_program_listens_there(host, has_templ
     )
 
 
-def test_template_without_bind_options_gets_a_warning_for_each_port_that_lacks_ipv6(host):
-    text = TEMPLATE.replace("bind|safe", "bind") + "frontend six\n    bind [::1]:82\n"
-    listen = (":80", ":81", "[::1]:81", ":82", ":83", f"{HOST}:84")
+@pytest.mark.needs("ipv6")
+def test_port_gets_no_ipv6_if_the_operator_listens_there(host):
+    text = f"{TEMPLATE}frontend six\n    bind [::1]:82\n"
+    listen = (":9", ":81", "[::1]:81", ":82", ":83")
     settings = host.settings(template=host.write("template.j2", text), listen=listen)
-    other = Path(host.write("other.cfg", "frontend other\n    bind [::1]:83\n"))
-    previous = replace(host.in_place(), files=FileSet(below=(IncludedFile(other, b""),)))
-    assert prepare_site(settings, NOTHING, previous=previous).warnings == (
-        "port 80 serves only IPv4, because the template cannot print bind options; write {{ bind|safe }}: "
-        "to silence this, listen on 0.0.0.0:80",
-    )
+    other = IncludedFile(Path(host.write("other.cfg", "frontend other\n    bind [::1]:83\n")), b"")
+    site = prepare_site(settings, NOTHING, previous=replace(host.in_place(), files=FileSet(below=(other,))))
+    assert {each for each in addresses(site) if each.startswith("[::]")} == {"[::]:9"}
 
 
 @pytest.mark.parametrize(

@@ -8,10 +8,12 @@ from msgspec.structs import replace
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.errors import ConfigError
+from gossip.serf.members import MemberStatus
 from lb.certificates.service import CertificateService
 from lb.haproxy.config.includes import FileSet, IncludedFile
 from lb.haproxy.config.parser import DIGEST_VARIABLE, MANAGED_BLOCK_DIGEST_VARIABLE
 from lb.haproxy.takeover.import_settings import Carried
+from lb.policy.plan import MemberFact, plan_members
 from lb.site.load import find_files, prepare_site, previewed_site
 from tests.integration.lb.certificates.harness import scan_after_restart
 from tests.integration.lb.site.site_harness import ADMIN, NOTHING, OWN, SHOP, on_disk, rendered
@@ -46,6 +48,19 @@ def test_setting_that_contradicts_the_operators_file_is_rejected(host, text, err
         with pytest.raises(ConfigError) as raised:
             load(text)
         assert str(raised.value).startswith(error.format(path))
+
+
+def test_members_stay_when_the_server_lines_of_a_template_begin_to_differ_in_transport(host):
+    def planned(site, *numbers):
+        tags = {"role": "backend", "port": "80"}
+        facts = [MemberFact(f"m{n}", MemberStatus.ALIVE, f"10.0.0.{n}", tags) for n in numbers]
+        return plan_members(facts, site.plan).plan
+
+    before = host.from_plain_template()
+    found = on_disk(before.renderer.render(planned(before, 1)))
+    host.write("own.cfg", f"{OWN}    server a 10.0.1.1:80\n    server b 10.0.1.2:80 send-proxy\n")
+    after = prepare_site(before.settings, found)
+    assert [server.name for server in planned(after, 1, 2).servers] == ["m1"]
 
 
 def test_missing_backend_names_the_operators_file(host):

@@ -7,6 +7,7 @@ from lb.site.load import prepare_site
 from tests.integration.lb.site.site_harness import ADMIN, NOTHING, OWN, SHOP, TEMPLATE, on_disk, rendered
 
 DENY = "http-request deny if { path -m beg /private }"
+RESTRICTED_SOCKET = 'haproxy.global_lines = ["stats socket /run/stats level user"]'
 HSTS = "http-after-response set-header Strict-Transport-Security max-age=60"
 
 
@@ -25,7 +26,7 @@ def with_lines(site, *lines: str):
         (("listen db", "bind :5432", "frontend http"), ("listen db: bind :5432",)),
         (("backend old", DENY, "frontend http"), ()),
         (("use_backend web if is_shop",), ("frontend http: use_backend web if is_shop",)),
-        (("http-request set-var(txn.route_path) path if { path -m beg /% }",), ()),  # an earlier release's
+        (("http-request set-var(txn.route_path) path if { path -m beg /% }",), ()),
     ],
 )
 def test_only_frontend_lines_that_the_settings_do_not_produce_are_lost(host, lines, lost):
@@ -41,10 +42,17 @@ def test_lost_route_is_reported_without_the_lines_that_implement_it(host):
     )
 
 
-def test_routes_of_an_earlier_release_are_recognized(host):
-    site = host.generated(routes={SHOP: "web"})
-    kept, lost = (f"use_backend web if {{ req.hdr(host),lower -m str {name} }}" for name in (SHOP, ADMIN))
-    assert lost_frontends(site, with_lines(site, kept, lost)) == (f"frontend http: {lost}",)
+def test_route_that_was_a_rule_of_its_own_is_lost_only_if_it_is_gone(host):
+    routes = {SHOP: "web", f"{ADMIN}/a": "web"}
+    found = on_disk(rendered(host.generated(RESTRICTED_SOCKET, routes=routes)))
+    assert lost_frontends(host.generated(routes=routes), found) == ()
+    (lost,) = lost_frontends(host.generated(routes={SHOP: "web"}), found)
+    assert ADMIN in lost
+
+
+def test_rules_for_forwarded_headers_are_not_lost_if_proxies_are_listed(host):
+    found = on_disk(rendered(host.generated()))
+    assert lost_frontends(host.generated(trusted_proxies=("192.0.2.0/24",)), found) == ()
 
 
 def test_https_lines_are_lost_only_if_https_is_turned_off(host):

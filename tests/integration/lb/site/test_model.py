@@ -1,12 +1,14 @@
 """What a loaded site provides to the running load balancer."""
 
+from lb.policy.traffic.inputs import Eject
 from tests.integration.lb.site.site_harness import SHOP, rendered
 from tests.support.certificates import issue
 
 
-def test_only_backends_that_ask_for_it_eject_servers(host):
-    site = host.generated('backend.a.eject = true\nbackend.b.balance = "first"', backends=("a", "b", "c"))
-    assert site.eject_settings == {"a": True, "b": False, "c": False}
+def test_backends_eject_only_dead_servers_by_default(host):
+    settings = 'backend.a.eject = true\nbackend.b.balance = "first"\nbackend.d.eject = false'
+    site = host.generated(settings, backends=("a", "b", "c", "d"))
+    assert site.eject_settings == {"a": Eject.FAILING, "b": Eject.DEAD, "c": Eject.DEAD, "d": Eject.NEVER}
 
 
 def test_new_certificate_changes_the_site_as_a_restart_would(host):

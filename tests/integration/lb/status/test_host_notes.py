@@ -1,9 +1,10 @@
-"""A host that asks for its notes learns only about its own ports."""
+"""A host that asks for its notes learns only about its own ports. An undone edit has a note."""
 
 import pytest
 
 from gossip.drain.health_query import HOST_HEALTH, NOTES, decode_notes
 from gossip.serf.queries import QueryRequest
+from tests.integration.lb.daemon.daemon_harness import request
 from tests.integration.lb.run_harness import balancing
 from tests.support.real_haproxy import free_port
 from tests.support.waiting import TIMEOUT, Retry
@@ -22,3 +23,15 @@ async def test_each_host_is_told_only_its_own_unreachable_port(site):
                 for name, host in hosts.items():
                     (response,) = await host.queries.collect(query, 1)
                     assert decode_notes(response.payload).unconnected_ports == [ports[name]]
+
+
+async def test_status_names_a_manual_edit_after_it_was_undone(site):
+    async with balancing(site, reconcile_interval=0.1) as scene:
+        await scene.join_server("a", free_port())
+        await scene.runs("a")
+        assert "manual edit" not in [note["kind"] for note in (await request(site))["notes"]]
+        site.config.write_bytes(site.config.read_bytes() + b"# my edit\n")
+        async for attempt in Retry():
+            with attempt:
+                assert "manual edit" in [note["kind"] for note in (await request(site))["notes"]]
+        assert b"# my edit" not in site.config.read_bytes()

@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 PROBLEMS = (
     *("severity", "verdict", "problem", "problem_since", "frozen", "frozen_because", "rejected_reload"),
     *("advice", "drifted", "failed_balancers", "unserved", "statistics_error", "refused", "drained"),
-    "certificates",
+    *("certificates", "findings"),
 )
 """The keys of the status that must return to their first values."""
 
@@ -135,6 +135,8 @@ async def problems(site: HAProxySite) -> dict[str, object]:
     status = await request(site)
     found = {key: status[key] for key in PROBLEMS}
     found["certificates"] = status["certificates"] and status["certificates"]["problems"]
+    # The note about an undone edit stays for ten minutes on purpose.
+    found["findings"] = [each for each in status["findings"] if each["kind"] != "manual edit"]
     return found
 
 

@@ -18,7 +18,6 @@ from tests.integration.lb.daemon.daemon_harness import (
     second_site,
     wait_for_polls,
 )
-from tests.integration.lb.log_events import logged
 from tests.integration.lb.run_harness import balancing, lb_config, settings_of
 from tests.integration.lb.user_config_harness import get
 from tests.support.real_haproxy import HOST, free_port
@@ -58,6 +57,7 @@ async def test_each_backend_has_its_own_facts_and_notes(site, monkeypatch):
         "paused": {"maintenance": True},
     }
     routes = {"*": "web"} | {f"{name}.example": name for name in (*backends, "broken", "closed")}
+    backends["web"] = {"eject": False}
     async with (
         application({"/missing": 404}) as good,
         application({"/": 500, "/missing": 500}) as bad,
@@ -108,7 +108,7 @@ async def test_each_backend_has_its_own_facts_and_notes(site, monkeypatch):
                 assert {backend for _, backend in notes_of(await request(site))} <= {"web"}
 
 
-async def test_server_that_keeps_failing_for_a_moment_has_notes_and_one_log_line(site, caplog, monkeypatch):
+async def test_server_that_keeps_failing_for_a_moment_has_a_note(site):
     async def poll_until(*, is_down: bool) -> None:
         async for attempt in Retry():
             with attempt:
@@ -116,7 +116,6 @@ async def test_server_that_keeps_failing_for_a_moment_has_notes_and_one_log_line
                 assert scene.balancer._haproxy.observer.latest.servers[name].is_down is is_down
         await wait_for_polls(scene, 2)
 
-    monkeypatch.setattr("lb.policy.traffic.short_outages.MAX_DURATION", 3600)
     statuses, name = {}, ServerName("web", "a")
     async with application(statuses) as port, balancing(site, **CHECKS) as scene:
         await scene.join_server("a", int(port))
@@ -126,19 +125,13 @@ async def test_server_that_keeps_failing_for_a_moment_has_notes_and_one_log_line
         for _ in range(3):
             statuses["/up"] = 500
             await poll_until(is_down=True)
-            await get(site)
             outcome = str(await request(site, "/v1/undrain/a", "POST"))
             assert "DOWN (health check failed: " in outcome
             statuses.clear()
             await poll_until(is_down=False)
         async for attempt in Retry():
             with attempt:
-                assert {("flapping", "web"), ("short outage", "web")} <= {*notes_of(await request(site))}
-    [record] = logged(caplog, "lb.short_outage")
-    assert record.backend == "web"
-    assert 1 <= record.failed <= 3
-    assert getattr(record, "for") > 0
-    assert "wait_for_server" in record.do
+                assert ("flapping", "web") in notes_of(await request(site))
 
 
 async def test_notes_name_a_shared_port_an_unapplied_edit_and_a_peer_with_other_routes(

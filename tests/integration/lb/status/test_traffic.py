@@ -5,8 +5,6 @@ import signal
 
 import pytest
 
-from lb.policy.traffic.findings import Kept
-from lb.status.backends import KEPT_BECAUSE
 from tests.integration.lb.cli.cli_runner import CliRunner, metric
 from tests.support.load import Http, Load, Traffic
 from tests.support.site import RELEASE_SCRIPT, STATIC, TIMEOUT, Balancer, Site
@@ -22,7 +20,7 @@ def wait_for_warning(balancer: Balancer, text: str) -> None:
 
 def test_every_display_leads_with_what_clients_receive(tmp_path, capsys):
     with Site(tmp_path) as site:
-        balancer = site.add_balancer()
+        balancer = site.add_balancer("[lb.backend.web]\neject = false\n")
         operator = CliRunner(balancer.config, capsys)
         good, bad = site.add_host(application=STATIC), site.add_host()
         site.wait_until_idle()
@@ -49,14 +47,13 @@ def test_every_display_leads_with_what_clients_receive(tmp_path, capsys):
                     assert (failing.returncode, own["severity"]) == (3, "critical")
                     assert "gets 50% of the requests; 100% of its recent requests failed" in own["text"]
                     facts = json.loads(failing.stdout)["facts"]
-                    assert "web on web-2: 5xx: 100% here, 0% at the other servers" in facts
+                    assert any(fact.startswith("web: ") and "% 5xx" in fact for fact in facts)
             for attempt in Retry():
                 with attempt:
                     assert operator.status()["backends"][0]["kept_servers"] == {"web-2": "off"}
-                    assert (
-                        operator.status()["servers"][1]["detail"]
-                        == "not ejected, because " + KEPT_BECAUSE[Kept.OFF]
-                    )
+                    text = " ".join(operator.run_command("status").split())
+                    assert "on web-2; web-2 is not ejected, because ejection is off" in text
+                    assert text.count("requests failed") == text.count("ejected") == 1
                     assert metric(balancer, 'gossip_lb_backend_kept_servers{backend="web",reason="off"}') == 1
             eventually(lambda: good.gossip("top").stdout.startswith("CRITICAL  web: "), TIMEOUT, "top")
 
@@ -64,9 +61,8 @@ def test_every_display_leads_with_what_clients_receive(tmp_path, capsys):
             wait_for_warning(balancer, 'msg="server fails its health check" event=lb.health server=web/web-1')
             for attempt in Retry():
                 with attempt:
-                    assert "NO SERVER" not in operator.run_command(
-                        "status", code=3
-                    )  # its only server does not work
+                    assert operator.status()["unserved"] == []
+                    operator.run_command("status", code=3)  # its only server does not work
 
         bad.signal_application(signal.SIGKILL)
         wait_for_warning(balancer, 'msg="backend has no server in rotation" event=lb.outage backend=web')
@@ -82,7 +78,8 @@ def test_every_display_leads_with_what_clients_receive(tmp_path, capsys):
 
 def test_log_reports_a_server_that_returns_from_a_crash_and_fails_requests(tmp_path):
     with Site(tmp_path) as site:
-        balancer, host = site.add_balancer(), site.add_host()
+        # The outage must cause errors, from which the later errors have to be told apart.
+        balancer, host = site.add_balancer('[lb]\nwait_for_server = "off"\n'), site.add_host()
         site.wait_until_idle()
         with site.load(REQUESTS) as load:
             load.wait_for(1)

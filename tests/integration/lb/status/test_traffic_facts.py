@@ -56,8 +56,7 @@ async def test_responses_are_counted_by_class_and_origin_across_a_reload(site):
 
 
 @pytest.mark.trio
-async def test_status_says_that_a_tcp_health_check_of_haproxy_counts_as_a_4xx(site):
-    """The image's own health check connects to HAProxy without a request, so its site has these 4xx."""
+async def test_status_says_that_a_tcp_health_check_counts_as_a_4xx_in_a_user_managed_file(site):
     write(site)
     async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
         await scene.join_server("a", ports["a"])
@@ -67,3 +66,21 @@ async def test_status_says_that_a_tcp_health_check_of_haproxy_counts_as_a_4xx(si
                 await (await trio.open_tcp_stream(HOST, site.port)).aclose()
                 status = await scene.balancer._control_plane._reporter.read()
                 assert "TCP health check" in status.without_backend.text
+
+
+@pytest.mark.trio
+async def test_tcp_health_check_is_no_response_in_a_generated_file(site):
+    """The image's own health check connects to HAProxy without a request."""
+    async with web_servers("a") as ports, balancing(site) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        reporter = scene.balancer._control_plane._reporter
+        await reporter.read()
+        for request in [b""] * 5 + [b"nonsense\r\n\r\n"]:
+            async with await trio.open_tcp_stream(HOST, site.port) as client:
+                await client.send_all(request)
+                await client.send_eof()
+                assert bool(await client.receive_some()) == bool(request)
+        async for attempt in Retry():
+            with attempt:
+                assert (await reporter.read()).without_backend.from_haproxy == {"other 4xx": 1}

@@ -72,11 +72,10 @@ def test_chain_survives_any_order_and_any_division_into_files(intermediates, dat
         SHOP.combined.replace(b"\n", b"\r\n"),
         SHOP.combined.replace(b"\n", b" \n    "),
         SHOP.combined.replace(b"\n", b""),
-        SHOP.combined.decode().encode("utf-16"),
         SHOP.combined.decode().encode("utf-8-sig"),
         b"0 s:CN = caf\xe9\n" + SHOP.combined,
     ],
-    ids=["CRLF", "indented", "one line", "UTF-16", "byte-order mark", "comment"],
+    ids=["CRLF", "indented", "one line", "byte-order mark", "comment"],
 )
 def test_file_from_an_editor_or_a_web_page_is_read(content):
     assert only_pair(a=content) == only_pair(a=SHOP.combined)
@@ -163,6 +162,7 @@ BAD_FILES = {
     "SHA-1": signed_with_sha1,
     "incomplete": lambda: SHOP.combined[:-40],
     "not in PEM format": lambda: b"<html>",
+    "in UTF-8": lambda: SHOP.combined.decode().encode("utf-16"),
     "key is missing": lambda: SHOP.chain,
     "does not belong": lambda: SHOP.chain + issue(HOST).key,
     "certificate is damaged": lambda: SHOP.combined.replace(b"MII", b"AAA", 1),

@@ -5,11 +5,13 @@ from random import Random
 
 from msgspec.structs import replace
 
+from lb.policy.assessment import AssessedPoll
+from lb.policy.error_rate import ErrorRates
 from lb.policy.rotation import Cause
-from lb.policy.traffic.inputs import BackendRules, Membership, ProbeResults
+from lb.policy.traffic.inputs import BackendRules, Eject, Membership, ProbeResults
 from lb.policy.traffic.judge import Judge
-from lb.policy.traffic.states import Change, State
-from lb.policy.view import AttemptCounters, WorkerView
+from lb.policy.traffic.states import State, Trigger
+from lb.policy.view import AttemptCounters, ServerName, ServerView, Traffic, WorkerView
 from tests.unit.lb.queries.harness import DRAINED, UP, Balancer
 
 POLLS_PER_SECOND = 5
@@ -20,7 +22,7 @@ class Site(Balancer):
 
     def __init__(self, count=4, rate=100, seed=0, **options):
         super().__init__(count, **options)
-        self.judge, self.rules = Judge(self.error_rates), {"web": BackendRules(may_eject=True)}
+        self.judge, self.rules = Judge(self.error_rates), {"web": BackendRules(eject=Eject.FAILING)}
         self.rate, self.rng = rate, Random(seed)
         self.errors, self.latency = {}, {}  # by server: the share of 500s, and the seconds for a response
         self.cancelled = 0.0  # the share of the requests that clients cancel at once
@@ -34,7 +36,7 @@ class Site(Balancer):
 
     @property
     def kept(self):
-        return {name.server: reason for name, reason in self.judge.findings.kept.items()}
+        return {name.server: reason for name, reason in self.judge.report.kept.items()}
 
     def run(self, seconds):
         """Return the servers that are ejected after `seconds`."""
@@ -52,7 +54,7 @@ class Site(Balancer):
     def _apply(self, events):
         self.changes += [event.change for event in events]
         for event in events:
-            assert event.is_return == (event.evidence is None and event.change is not Change.SUPERSEDED)
+            assert event.is_return == (event.evidence is None and event.change is not Trigger.SUPERSEDED)
             view, state = self.views[event.server], DRAINED if event.evidence else UP
             if not view.is_down:
                 self.views[event.server] = replace(view, traffic=state.traffic, health=state.health)
@@ -86,3 +88,17 @@ class Site(Balancer):
                     client_aborts=view.attempts.client_aborts + aborted[name],
                 ),
             )
+
+
+def failing_servers(rates: ErrorRates, names, now: float) -> set[ServerName]:
+    """Return those of `names` that their assessments call failing."""
+    poll = AssessedPoll(rates, WorkerView(servers=dict.fromkeys(names, ServerView(Traffic.ACTIVE))), now)
+    return {name for name in names if poll.server(name).is_failing}
+
+
+def fall_behind(site, seconds):
+    """Let the server a respond ever later, so that it serves a third of its requests."""
+    for _ in range(seconds * POLLS_PER_SECOND):
+        site.latency["a"] = site.latency.get("a", 0) + 2 / POLLS_PER_SECOND
+        site.run(1 / POLLS_PER_SECOND)
+    return site.ejected

@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.drain.comparison import Attempts
-from lb.policy.traffic.findings import Kept
-from lb.policy.traffic.inputs import BackendRules
+from lb.policy.traffic.inputs import BackendRules, Eject
+from lb.policy.traffic.report import Kept
 from lb.policy.view import AttemptCounters, ServerName, Traffic
 from tests.unit.lb.policy.judged_site import POLLS_PER_SECOND, Site
 
@@ -18,7 +18,7 @@ class CountedSite(Site):
 
     @property
     def backlogs(self):
-        return {name.server: waiting for name, waiting in self.judge.findings.backlogs.items()}
+        return {name.server: waiting for name, waiting in self.judge.report.backlogs.items()}
 
     def change(self, server, **changes):
         self.show(server, self.views[ServerName("web", server)], **changes)
@@ -112,12 +112,12 @@ def test_server_that_an_operator_has_drained_has_no_backlog():
     assert not site.pile_up(3, 6, 11)
 
 
-@pytest.mark.parametrize("may_eject", [False, True])
-def test_backlog_shows_the_current_requests_of_a_kept_or_ejected_server(may_eject):
+@pytest.mark.parametrize("eject", Eject)
+def test_backlog_shows_the_current_requests_of_a_kept_or_ejected_server(eject):
     site = CountedSite(2)
-    site.rules = {"web": BackendRules(may_eject=may_eject)}
+    site.rules = {"web": BackendRules(eject=eject)}
     site.pile_up(3, 6, 12, 11)
-    assert (site.backlogs, bool(site.ejected)) == ({"a": 11}, may_eject)
+    assert (site.backlogs, bool(site.ejected)) == ({"a": 11}, eject is Eject.FAILING)
 
 
 def test_evidence_counts_the_growth_as_failed_and_the_responses_as_good():

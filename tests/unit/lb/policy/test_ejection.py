@@ -7,14 +7,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossip.drain.holds import Kind, Phase
-from lb.policy.error_rate import WINDOW
+from gossip.drain.thresholds import SILENCE_TIME, WINDOW
 from lb.policy.traffic.ejection import BACKOFF, CALM_TIME, PROBATION_TIME, SLOW_TIME
-from lb.policy.traffic.evidence import SILENCE_TIME
-from lb.policy.traffic.findings import Kept
-from lb.policy.traffic.inputs import Affinity, BackendRules
-from lb.policy.traffic.states import Change
+from lb.policy.traffic.inputs import Affinity, BackendRules, Eject
+from lb.policy.traffic.report import Kept
+from lb.policy.traffic.states import Trigger
 from lb.policy.view import Check, CheckState, ServerName
-from tests.unit.lb.policy.judged_site import POLLS_PER_SECOND, Site
+from tests.unit.lb.policy.judged_site import Site, failing_servers, fall_behind
 from tests.unit.lb.queries.harness import DOWN, UP, WEB
 from tests.unit.properties.models import given_choices
 
@@ -32,7 +31,7 @@ def test_a_broken_server_fails_under_one_percent_of_the_requests_and_returns_aft
     site = site_that_has_ejected_a()
     site.run(118)
     assert site.failed < 0.01 * site.sent
-    assert site.changes.count(Change.RETRY) == 3
+    assert site.changes.count(Trigger.RETRY) == 3
     site.errors = {}
     assert site.run(BACKOFF.maximum) == ""
 
@@ -56,7 +55,7 @@ def test_less_evidence_only_takes_longer(rate, own, shared, seconds):
     site.run(60)
     site.errors["a"] = own
     site.run(seconds)
-    assert site.changes[0] is Change.FAILS
+    assert site.changes[0] is Trigger.FAILS
 
 
 @pytest.mark.parametrize("share", [0.001, 0.05, 0.2, 1])
@@ -82,7 +81,7 @@ def test_a_server_returns_when_its_peers_fail_too():
     site = site_that_has_ejected_a()
     site.errors = dict.fromkeys("abcd", 1)
     site.run(2)
-    assert site.changes == [Change.FAILS, Change.SHARED]
+    assert site.changes == [Trigger.FAILS, Trigger.SHARED]
 
 
 def test_a_server_returns_to_overloaded_peers_and_stays_until_their_queues_have_emptied():
@@ -92,12 +91,12 @@ def test_a_server_returns_to_overloaded_peers_and_stays_until_their_queues_have_
     site.latency = dict.fromkeys("bcd", 4)
     assert site.run(2) == ""
     site.run(70)
-    assert site.changes == [Change.FAILS, Change.OVERLOAD]
+    assert site.changes == [Trigger.FAILS, Trigger.OVERLOAD]
     assert site.kept == {"a": Kept.OVERLOAD}
-    assert site.judge.findings.overloaded == {"web": pytest.approx(3.5, abs=0.5)}
+    assert site.judge.report.overloaded == {"web": pytest.approx(3.5, abs=0.5)}
     site.latency = {}
     assert site.run(5) == "a"
-    assert site.judge.findings.overloaded == {}
+    assert site.judge.report.overloaded == {}
 
 
 @pytest.mark.parametrize(
@@ -106,16 +105,16 @@ def test_a_server_returns_to_overloaded_peers_and_stays_until_their_queues_have_
 )
 def test_after_a_peak_an_ejection_waits_if_it_gains_little_or_moves_sessions(share, affinity, waits):
     site = Site()
-    site.rules = {"web": BackendRules(may_eject=True, affinity=affinity)}
+    site.rules = {"web": BackendRules(eject=Eject.FAILING, affinity=affinity)}
     for latency in (0.3, 2, 0):
         site.latency = dict.fromkeys("bcd", latency)
         site.run(3)
     site.errors = {"a": share}
     site.run(15)
     assert site.kept == ({"a": Kept.OVERLOAD} if waits else {})
-    assert (Change.FAILS in site.changes) is not waits
+    assert (Trigger.FAILS in site.changes) is not waits
     site.run(CALM_TIME - 15)
-    assert Change.FAILS in site.changes
+    assert Trigger.FAILS in site.changes
 
 
 def test_one_slow_peer_among_many_does_not_end_an_ejection():
@@ -124,7 +123,7 @@ def test_one_slow_peer_among_many_does_not_end_an_ejection():
     site.run(2)
     site.latency = {"b": 3}
     site.run(4)
-    assert site.changes == [Change.FAILS]
+    assert site.changes == [Trigger.FAILS]
 
 
 @pytest.mark.parametrize(("earlier", "seconds"), [(0, 4), (0.3, 70)], ids=["from the start", "lately"])
@@ -134,10 +133,10 @@ def test_pages_that_are_always_slow_are_no_overload(earlier, seconds):
     site.run(2)
     site.latency = dict.fromkeys("abcd", 3)
     site.run(seconds)
-    assert site.judge.findings.overloaded == {}
+    assert site.judge.report.overloaded == {}
     site.errors = {"a": 1}
     site.run(9)
-    assert site.changes == [Change.FAILS]
+    assert site.changes == [Trigger.FAILS]
 
 
 @pytest.mark.parametrize(
@@ -146,7 +145,7 @@ def test_pages_that_are_always_slow_are_no_overload(earlier, seconds):
 )
 def test_with_sessions_only_a_server_that_serves_nothing_is_ejected(rate, share, seconds, ejected):
     site = Site(rate=rate)
-    site.rules = {"web": BackendRules(may_eject=True, affinity=Affinity.SESSION)}
+    site.rules = {"web": BackendRules(eject=Eject.FAILING, affinity=Affinity.SESSION)}
     site.errors = {"a": share}
     assert site.run(seconds) == ejected
     assert site.kept == ({} if ejected else {"a": Kept.AFFINITY})
@@ -164,7 +163,7 @@ def test_a_new_server_that_fails_everything_gets_one_warm_up_unless_a_deploy_bro
     site.run(25)
     assert site.kept == ({} if is_deployed else {"a": Kept.WARMING_UP})
     site.run(80)
-    assert site.changes.count(Change.WARM_UP) == (0 if is_deployed else 1)
+    assert site.changes.count(Trigger.WARM_UP) == (0 if is_deployed else 1)
 
 
 def test_a_release_that_warms_up_slowly_is_not_hung():
@@ -189,22 +188,22 @@ def test_a_server_returns_when_its_backend_needs_it():
     site = site_that_has_ejected_a(min_backends=3)
     site.show("b", DOWN)
     site.run(5)
-    assert site.changes == [Change.FAILS, Change.NEEDED]
+    assert site.changes == [Trigger.FAILS, Trigger.NEEDED]
     assert site.kept == {"a": Kept.NEEDED}
 
 
 @pytest.mark.parametrize("affinity", Affinity)
 def test_a_hung_server_is_ejected_before_any_timeout_and_sooner_at_its_retry(affinity):
     site = Site()
-    site.rules = {"web": BackendRules(may_eject=True, affinity=affinity)}
+    site.rules = {"web": BackendRules(eject=Eject.FAILING, affinity=affinity)}
     site.latency = {"a": inf}
     assert site.run(SILENCE_TIME - 1) == ""
     assert site.run(2) == "a"
     site.run(BACKOFF.initial + 1)
-    assert site.changes == [Change.SERVES_NOTHING, Change.RETRY, Change.SERVES_NOTHING]
+    assert site.changes == [Trigger.SERVES_NOTHING, Trigger.RETRY, Trigger.SERVES_NOTHING]
 
 
-@pytest.mark.parametrize(("latency", "changes"), [(4, []), (8, [Change.SERVES_NOTHING, Change.RESPONDS])])
+@pytest.mark.parametrize(("latency", "changes"), [(4, []), (8, [Trigger.SERVES_NOTHING, Trigger.RESPONDS])])
 def test_a_slow_server_stays_or_returns_with_its_first_response(latency, changes):
     site = Site()
     site.latency = {"a": latency}
@@ -252,7 +251,7 @@ def test_a_deploy_that_waits_for_its_turn_does_not_end_an_ejection():
     site = site_that_has_ejected_a()
     site.hold("a", Phase.CLAIMING)
     site.run(2)
-    assert site.changes == [Change.FAILS]
+    assert site.changes == [Trigger.FAILS]
 
 
 @pytest.mark.parametrize(
@@ -269,7 +268,7 @@ def test_a_deploy_a_drain_a_failed_check_and_the_setting_end_an_ejection(change)
     site = site_that_has_ejected_a()
     change(site)
     assert site.run(0.2) == ""
-    assert site.changes[-1] is Change.SUPERSEDED
+    assert site.changes[-1] is Trigger.SUPERSEDED
 
 
 def test_a_server_of_the_operator_is_a_peer_but_is_never_ejected():
@@ -294,10 +293,10 @@ def test_only_failing_servers_are_ejected_and_only_within_the_limits(errors, lim
 
 def test_with_sessions_a_retry_is_short_if_the_server_still_serves_nothing():
     site = Site()
-    site.rules = {"web": BackendRules(may_eject=True, affinity=Affinity.SESSION)}
+    site.rules = {"web": BackendRules(eject=Eject.FAILING, affinity=Affinity.SESSION)}
     site.errors = {"a": 1}
     site.run(SILENCE_TIME + BACKOFF.initial + 2)
-    assert site.changes == [Change.FAILS, Change.RETRY, Change.FAILS]
+    assert site.changes == [Trigger.FAILS, Trigger.RETRY, Trigger.FAILS]
 
 
 def test_occasional_pauses_of_the_peers_interrupt_an_ejection_only_briefly():
@@ -309,7 +308,7 @@ def test_occasional_pauses_of_the_peers_interrupt_an_ejection_only_briefly():
         site.run(2)
         site.latency = {}
         assert site.run(3) == "a"
-    assert site.changes.count(Change.OVERLOAD) == 4
+    assert site.changes.count(Trigger.OVERLOAD) == 4
 
 
 @pytest.mark.parametrize(("rate", "share"), [(10, 1), (100, 0.5)])
@@ -317,7 +316,7 @@ def test_a_server_that_worked_before_it_failed_gets_no_warm_up(rate, share):
     site = Site(rate=rate)
     site.errors = {"a": share}
     site.run(20)
-    assert site.changes[:2] == [Change.FAILS, Change.RETRY]
+    assert site.changes[:2] == [Trigger.FAILS, Trigger.RETRY]
 
 
 def test_half_of_the_servers_stay_in_rotation():
@@ -346,7 +345,7 @@ def test_a_slow_start_does_not_hide_a_later_overload():
     for latency, seconds in (4, 5), (0.3, 45), (4, 5):
         site.latency = dict.fromkeys("abcd", latency)
         site.run(seconds)
-    assert "web" in site.judge.findings.overloaded
+    assert "web" in site.judge.report.overloaded
 
 
 def test_a_slow_server_that_pauses_again_is_not_ejected_again():
@@ -356,7 +355,7 @@ def test_a_slow_server_that_pauses_again_is_not_ejected_again():
         site.run(9)
         site.latency = {}
         site.run(10)
-    assert site.changes == [Change.SERVES_NOTHING, Change.RESPONDS]
+    assert site.changes == [Trigger.SERVES_NOTHING, Trigger.RESPONDS]
 
 
 def test_one_burst_of_errors_on_the_peers_does_not_end_an_ejection():
@@ -369,8 +368,8 @@ def test_one_burst_of_errors_on_the_peers_does_not_end_an_ejection():
 
 def test_the_status_stops_calling_a_server_failing_once_its_errors_are_old():
     site = site_that_has_ejected_a()
-    assert site.error_rates.failing(site.views, site.now) == {ServerName("web", "a")}
-    assert site.error_rates.failing(site.views, site.now + WINDOW) == set()
+    assert failing_servers(site.error_rates, site.views, site.now) == {ServerName("web", "a")}
+    assert failing_servers(site.error_rates, site.views, site.now + WINDOW) == set()
 
 
 @given_choices(12, fault=("errors", "latency"), then=("repaired", "peers fail", "peers queue"), count=(3, 4))
@@ -387,14 +386,6 @@ def test_ejection_begins_soon_and_lasts_only_while_it_helps(fault, then, count):
     assert site.run(5) == ("a" if then == "repaired" else "")
     if then == "repaired":
         assert site.run(3.2) == ""
-
-
-def fall_behind(site, seconds):
-    """Let the server a respond ever later, so that it serves a third of its requests."""
-    for _ in range(seconds * POLLS_PER_SECOND):
-        site.latency["a"] = site.latency.get("a", 0) + 2 / POLLS_PER_SECOND
-        site.run(1 / POLLS_PER_SECOND)
-    return site.ejected
 
 
 @pytest.mark.parametrize(("weight", "kept"), [(1, {}), (20, {"a": Kept.NEEDED})])
@@ -433,7 +424,7 @@ def test_a_server_that_is_catching_up_is_not_ejected():
     assert site.kept == {"a": Kept.OFF}
     site.latency = {}
     site.run(1)
-    site.rules = {"web": BackendRules(may_eject=True)}
+    site.rules = {"web": BackendRules(eject=Eject.FAILING)}
     assert site.run(2) == ""
 
 
@@ -444,7 +435,7 @@ def test_slow_uploads_that_one_server_has_received_together_are_no_backlog():
     site.rate, site.latency = 10, {}
     site.run(20)
     assert site.changes == []
-    assert not site.judge.findings.backlogs
+    assert not site.judge.report.backlogs
 
 
 @pytest.mark.parametrize(
@@ -456,7 +447,7 @@ def test_no_backlog_is_reported_with(rate, seconds, peer_errors):
     site = Site(2, rate=rate)
     site.rules, site.errors = {"web": BackendRules()}, {"b": peer_errors}
     fall_behind(site, seconds)
-    assert not site.judge.findings.backlogs
+    assert not site.judge.report.backlogs
 
 
 def test_long_polls_that_have_ended_do_not_hide_a_later_backlog():

@@ -8,7 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lb.policy.error_rate import WINDOW, ErrorRates, is_failing
+from gossip.drain.thresholds import WINDOW
+from lb.policy.assessment import is_failing
+from lb.policy.error_rate import ErrorRates
 from lb.policy.view import (
     AttemptCounters,
     BackendView,
@@ -19,6 +21,7 @@ from lb.policy.view import (
     WorkerIdentity,
     WorkerView,
 )
+from tests.unit.lb.policy.judged_site import failing_servers
 
 A, B = ServerName("web", "a"), ServerName("web", "b")
 Counters = tuple[int, int, int]
@@ -213,8 +216,8 @@ def test_server_is_failing_for_one_window_after_its_failed_attempts(name):
     worker = Worker()
     worker.poll(*OUTCOMES["200"][0])
     worker.poll(*OUTCOMES[name][0] * 20)
-    assert worker.rates.failing((A, B), worker.now + WINDOW - 1) == {A}
-    assert worker.rates.failing((A, B), worker.now + WINDOW) == set()
+    assert failing_servers(worker.rates, (A, B), worker.now + WINDOW - 1) == {A}
+    assert failing_servers(worker.rates, (A, B), worker.now + WINDOW) == set()
 
 
 def test_window_has_the_same_responses_however_often_it_is_polled():
@@ -249,7 +252,7 @@ def test_abandoned_requests_are_a_fault_only_if_hardly_any_request_gets_a_respon
 )
 def test_a_server_is_failing_if_it_is_worse_than_its_peers_or_mostly_fails(a, b, failing):
     rates = observed(view(0, ZERO), view(1, ZERO, (*a, 0), (*b, 0)))
-    assert rates.failing((A, B), 1) == failing
+    assert failing_servers(rates, (A, B), 1) == failing
 
 
 @given(st.lists(st.tuples(st.integers(0, 9), st.integers(0, 9), st.booleans()), max_size=30))
@@ -320,7 +323,7 @@ def test_server_that_gets_only_the_retries_of_failed_requests_is_failing_too(los
     retried = server(0, started=retries, redispatched=retries, faults=retries)
     last = view(1, (0, 0, lost))
     rates = observed(view(0, ZERO), replace(last, servers={**last.servers, B: retried}))
-    assert rates.failing((A, B), 1) == failing
+    assert failing_servers(rates, (A, B), 1) == failing
 
 
 def test_only_a_recent_5xx_of_the_server_itself_counts_as_sent():
@@ -368,7 +371,7 @@ def test_denied_requests_are_counted_for_their_backend():
 
 @pytest.mark.parametrize(("now", "span"), [(100, 15), (114.5, 15.6)])
 def test_responses_after_an_idle_time_are_not_spread_over_that_time(now, span):
-    assert observed(view(0, ZERO), view(100, (5, 0, 0))).span(A, now) == pytest.approx(span)
+    assert observed(view(0, ZERO), view(100, (5, 0, 0))).recent_with_span(A, now)[1] == pytest.approx(span)
 
 
 @pytest.mark.parametrize(("steps", "expected"), [([], False), ([BEGIN, UPGRADE, BEGIN], True)])

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from lb.policy.decision import Change, Note, Reason, Topic
 from lb.policy.health import Health
 from lb.policy.rotation import Cause, ReportedCauses
-from lb.policy.rules import CONFIRMATION_TIME, STALE_CHECK_TIME
+from lb.policy.rules import CONFIRMATION_TIME, STALE_CHECK_TIME, VANISHED_TIME
 from lb.policy.server_set import SLOW_POLL_INTERVAL, WARN_AFTER
 from lb.policy.tracked_server import MemberObservation
 from tests.unit.lb.policy.harness import (
@@ -254,6 +254,16 @@ def test_vanished_host_is_removed_at_once_unless_most_hosts_are_unreachable(unre
     lb.healths = {}  # after a partition, the servers recover one by one
     lb.advance(1.0)
     assert len(lb.swaps) == swaps
+
+
+def test_removal_of_a_vanished_host_does_not_wait_for_the_next_health_poll():
+    lb = Balancer(*webs(3))
+    vanish(lb, "web-1")
+    removable = lb.now + VANISHED_TIME
+    lb.advance(0.2)
+    lb.poll()  # any event shifts the later polls
+    lb.advance(1.0)
+    assert [at for at, _ in lb.swaps] == [removable]
 
 
 @pytest.mark.parametrize(("sticky", "early_swaps"), [("web", 0), ("api", 1)])

@@ -70,8 +70,8 @@ def test_invalid_member_is_reported_and_observed_without_a_registration() -> Non
 
 
 def test_member_events_become_observations() -> None:
-    gone = member("b", MemberStatus.FAILED)
-    effects = [MemberJoined(member()), MemberFailed(gone), MemberReaped(gone)]
+    failed, left = member("b", MemberStatus.FAILED), member("b", MemberStatus.LEFT)
+    effects = [MemberJoined(member()), MemberFailed(failed), MemberReaped(left)]
     sightings, is_relevant = member_reader().read(effects, nobody)
     assert is_relevant
     assert [(s.member, s.status) for s in sightings] == [

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from benchmarks.overload.scenario import Balance, Fault, Host, Scenario, generate
 from benchmarks.overload.world import MAX_LOSS, World, gain
-from lb.policy.traffic.states import Change, State
+from lb.policy.traffic.states import State, Trigger
 
 BROKEN = Host(fault=Fault.ERRORS)
 
@@ -23,7 +23,7 @@ def changes(world):
 def test_peers_that_cannot_carry_the_load_get_the_broken_server_back(hosts, load):
     world = World(site(BROKEN, load, hosts)).run()
     assert world.failed() < 100 / hosts
-    assert 0 < changes(world).count(Change.OVERLOAD) < 10
+    assert 0 < changes(world).count(Trigger.OVERLOAD) < 10
 
 
 def test_the_model_shows_the_outage_if_the_broken_server_stays_drained():
@@ -63,7 +63,7 @@ def test_a_cold_server_warms_up(begins, warm_after):
 def test_requests_that_pile_up_during_a_warm_up_do_not_count_against_the_server():
     cold, peer = Host(workers=4, fault=Fault.COLD, begins=10, slowdown=20, warm_after=400), Host(workers=4)
     world = World(Scenario(hosts=(cold, peer, peer), loads=((50, 0.3),), client_timeout=30)).run()
-    assert changes(world) == [Change.FAILS, Change.WARM_UP, Change.FALLS_BEHIND]
+    assert changes(world) == [Trigger.FAILS, Trigger.WARM_UP, Trigger.FALLS_BEHIND]
     warm_up_ended = next(time for time, event in world.events if event.before is State.SPARED)
     _, ejection = world.events[-1]
     assert ejection.evidence.since >= warm_up_ended
@@ -83,7 +83,7 @@ def test_new_requests_avoid_a_frozen_host():
 
 def test_the_old_requests_of_a_repaired_server_do_not_eject_it_again():
     world = World(site(Host(fault=Fault.HANGS, begins=5, ends=15), 0.5, seconds=50)).run()
-    assert changes(world) == [Change.SERVES_NOTHING, Change.RETRY]
+    assert changes(world) == [Trigger.SERVES_NOTHING, Trigger.RETRY]
 
 
 @pytest.mark.parametrize(
@@ -96,7 +96,7 @@ def test_the_old_requests_of_a_repaired_server_do_not_eject_it_again():
     ],
 )
 def test_a_backend_is_overloaded_while_requests_wait_longer_than_usual(scenario, is_overloaded):
-    assert bool(World(scenario).run().judge.findings.overloaded) is is_overloaded
+    assert bool(World(scenario).run().judge.report.overloaded) is is_overloaded
 
 
 def test_a_server_that_its_own_sessions_overload_is_not_ejected():
@@ -124,9 +124,9 @@ def with_slow_host(load, hosts, workers=4, seconds=60, ends=1000, **options):
 def test_a_slow_host_fails_under_one_percent_and_returns_after_its_recovery(hosts, workers):
     world = World(with_slow_host(0.3, hosts, workers, seconds=130, ends=60)).run()
     assert world.failed(5, 60) < 1
-    assert Change.FALLS_BEHIND in changes(world)
+    assert Trigger.FALLS_BEHIND in changes(world)
     assert not any(each.is_drained for each in world.proxy.servers.values())
-    assert not world.judge.findings.backlogs
+    assert not world.judge.report.backlogs
 
 
 def test_a_slow_host_costs_no_more_at_a_load_that_its_peers_cannot_carry():
@@ -136,7 +136,7 @@ def test_a_slow_host_costs_no_more_at_a_load_that_its_peers_cannot_carry():
 @pytest.mark.parametrize("balance", [Balance.ROUND_ROBIN, Balance.COOKIE, Balance.SOURCE])
 def test_a_backlog_is_reported_whether_or_not_its_server_is_ejected(balance):
     world = World(with_slow_host(0.3, hosts=3, seconds=15, balance=balance)).run()
-    assert [name.server for name in world.judge.findings.backlogs] == ["web-1"]
+    assert [name.server for name in world.judge.report.backlogs] == ["web-1"]
     assert bool(changes(world)) is (balance is Balance.ROUND_ROBIN)
 
 
@@ -177,22 +177,22 @@ def test_a_new_host_that_warms_up_is_not_ejected(warm_up, seed):
 @pytest.mark.parametrize("slowdown", [10, 20])
 def test_a_host_that_is_slow_from_its_start_fails_under_one_percent(slowdown, seed):
     world = World(with_new_host(seed, slowdown=slowdown)).run()
-    assert changes(world)[0] is Change.FALLS_BEHIND
+    assert changes(world)[0] is Trigger.FALLS_BEHIND
     assert world.failed(since=10) < 1
 
 
 def test_a_host_that_stays_a_little_too_slow_is_ejected_after_30_seconds():
     world = World(with_new_host(0, slowdown=5)).run()
-    ejected_at = next(time for time, event in world.events if event.change is Change.FALLS_BEHIND)
+    ejected_at = next(time for time, event in world.events if event.change is Trigger.FALLS_BEHIND)
     assert 10 + 30 <= ejected_at < 10 + 33
 
 
 def test_a_slow_host_whose_health_checks_time_out_does_not_become_new_again():
     scenario = replace(with_new_host(0, slowdown=4), loads=((150, 0.45),), checks_queue=True)
-    assert Change.FALLS_BEHIND in changes(World(scenario).run())
+    assert Trigger.FALLS_BEHIND in changes(World(scenario).run())
 
 
 def test_a_new_host_is_not_judged_by_its_first_few_responses():
     world = World(with_new_host(0, slowdown=30)).run()
-    event_time, event = next(each for each in world.events if each[1].change is Change.FALLS_BEHIND)
+    event_time, event = next(each for each in world.events if each[1].change is Trigger.FALLS_BEHIND)
     assert event_time - event.evidence.since >= 3

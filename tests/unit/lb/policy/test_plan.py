@@ -8,6 +8,7 @@ from gossip.errors import ConfigError, LocalProtocolError
 from gossip.serf.members import MemberStatus
 from lb.policy.plan import (
     MAX_BACKENDS,
+    ClosedBackend,
     MappedName,
     MemberFact,
     PlanConfig,
@@ -413,3 +414,21 @@ def test_a_reason_changes_neither_servers_nor_digest():
 def test_service_addresses_include_unconfigured_backends_and_skip_invalid_addresses():
     member = fact("a", **{"svc.web": "81 10.0.0.2:82", "svc.unconfigured": ":83 not-a-port"})
     assert service_addresses(member, PlanConfig()) == {("10.0.0.1", 81), ("10.0.0.2", 82), ("10.0.0.1", 83)}
+
+
+def test_closed_backend_accepts_only_its_static_and_present_servers():
+    config = PlanConfig(
+        backends=("web", "api"),
+        static_servers={("web", "10.0.0.1", 80): "own"},
+        closed_backends={
+            "web": ClosedBackend("the transport is unknown", frozenset({("web", "10.0.0.2", 80)}))
+        },
+    )
+
+    def read(host, service="web"):
+        return read_single(MemberFact("m", MemberStatus.ALIVE, host, {f"svc.{service}": "80"}), config)
+
+    assert {type(each) for each in (read("10.0.0.1"), read("10.0.0.2"), read("10.0.0.3", "api"))} == {
+        Registration
+    }
+    assert read("10.0.0.3") == Rejection("m", "the transport is unknown", "web")

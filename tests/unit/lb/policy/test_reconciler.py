@@ -263,6 +263,17 @@ def test_member_that_is_replaced_returns_or_is_reaped_is_not_lost(event, name, i
     rig, lb = crashed("n1", "n2", "n3")
     lb.observe([event(member(name, host("n9")))], rig.now)
     assert ("minority" in state_after(rig, lb, 1.0)) is is_minority
+    assert lb.snapshot.is_minority is is_minority
+
+
+def test_server_of_a_failed_member_that_has_expired_stays_until_it_fails_its_health_check():
+    rig, lb = crashed("n1")
+    lb.observe([MemberReaped(rig.member("n1"))], rig.now)
+    assert "disputed" in state_after(rig, lb, 1.0, 5.0, first=Health.UP)
+    assert "n1" in members(lb.plan)
+    assert ("n1", "web", "") not in lb.draining
+    state_after(rig, lb, 6.0, 7.0, first=Health.REFUSED)
+    assert "n1" not in members(lb.plan)
 
 
 def test_member_whose_server_was_removed_is_not_lost():

@@ -1,7 +1,5 @@
 """The recent response time follows from HAProxy's rounded moving average."""
 
-from math import ceil
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -17,26 +15,34 @@ from lb.policy.view import (
     WorkerIdentity,
     WorkerView,
 )
+from tests.support.exchanges.model import Average
 
 A = ServerName("web", "a")
 
 
 class Server:
-    """A server's counters, with the integer arithmetic of HAProxy's ``swrate_add_dynamic``."""
+    """A server's counters. The thread groups take turns, as `turns` lists them."""
 
-    def __init__(self):
+    def __init__(self, turns=(0,)):
         self.rates, self.now, self.pid = ErrorRates(), 0, 1
-        self.headers = self.open = self.sum = 0
+        self.headers = self.open = 0
+        self.average, self.turns = Average(), turns
         self.poll()
+
+    @property
+    def group(self):
+        return self.turns[self.headers % len(self.turns)]
 
     def start(self, count):
         self.headers += count
         self.open += count
+        for _ in range(count):
+            self.average.begin(self.group)
 
     def end(self, count, milliseconds):
         for _ in range(count):
             self.open -= 1
-            self.sum += milliseconds - (ceil(self.sum / 1024) if self.headers > 1024 else 0)
+            self.average.end(milliseconds, self.group)
 
     def serve(self, per_second, milliseconds, seconds=16):
         for _ in range(seconds):
@@ -47,14 +53,14 @@ class Server:
 
     def poll(self):
         self.now += 1
-        average = ceil(self.sum / min(self.headers, 1024)) / 1000 if self.headers else 0.0
         counters = {
             "responses": self.headers,
             "attempts": AttemptCounters(self.headers),
             "requests": self.open,
         }
-        self.view = ServerView(Traffic.ACTIVE, response_time=average, **counters)
-        self.rates.observe(WorkerView(WorkerIdentity(self.pid, 0), self.now, {A: self.view}))
+        self.view = ServerView(Traffic.ACTIVE, response_time=self.average.milliseconds / 1000, **counters)
+        identity, groups = WorkerIdentity(self.pid, 0), len(set(self.turns))
+        self.rates.observe(WorkerView(identity, self.now, {A: self.view}, thread_groups=groups))
 
     @property
     def time(self):
@@ -69,13 +75,23 @@ def test_steady_response_time_is_right_at_any_rate(earlier, per_second, millisec
     assert server.time == (pytest.approx(milliseconds / 1000, rel=0.2), False)
 
 
-@pytest.mark.parametrize("earlier", [50, 1020, 3000])
+@pytest.mark.parametrize("earlier", [50, 508, 1020, 3000])
 @pytest.mark.parametrize(("per_second", "before", "after"), [(1, 10, 3000), (2, 3000, 300), (100, 500, 20)])
 def test_change_shows_although_the_average_lags(earlier, per_second, before, after):
     server = Server()
     server.serve(earlier, before, seconds=1)
     server.serve(per_second, after)
     assert server.time == (pytest.approx(after / 1000, rel=0.2), False)
+
+
+@pytest.mark.parametrize("turns", [(0, 1), (0, 1, 1, 1, 1), (0, *[1] * 9), (0, 1, 2, 3)])
+def test_thread_groups_hide_the_time_for_a_while_but_never_distort_it(turns):
+    server, times = Server(turns), []
+    for _ in range(350):
+        server.serve(30, 100, seconds=1)
+        times.append(server.time)
+    assert None not in (times[0], times[-1])
+    assert all(each == (pytest.approx(0.1, rel=0.2), False) for each in times if each)
 
 
 def test_few_quick_responses_after_slow_ones_give_only_a_bound():
@@ -108,7 +124,7 @@ def test_streams_distort_nothing_when_they_begin_or_while_they_are_open():
 def test_time_continues_across_a_reload():
     server = Server()
     server.serve(100, 50)
-    server.pid, server.headers, server.sum = 2, 0, 0
+    server.pid, server.headers, server.average = 2, 0, Average()
     server.serve(100, 50, seconds=3)
     assert server.time.seconds == pytest.approx(0.05, rel=0.05)
 
@@ -124,7 +140,7 @@ def test_server_without_finished_responses_has_no_time():
 def test_span_covers_the_whole_first_bucket(idle, span):
     server = Server()
     server.serve(10, 50, seconds=30)
-    assert server.rates.span(A, server.now + 0.9 + idle) == pytest.approx(span)
+    assert server.rates.recent_with_span(A, server.now + 0.9 + idle)[1] == pytest.approx(span)
 
 
 @pytest.mark.parametrize(
@@ -140,8 +156,8 @@ def test_span_covers_the_whole_first_bucket(idle, span):
 def test_what_is_shown_if_the_recent_time_is_known_to_a_tenth_of_a_second(
     recent, average, shown, is_upper_bound
 ):
-    server = ServerView(Traffic.ACTIVE, responses=1000, response_time=average)
-    assert estimate(Responses(timed=10, seconds=10 * recent), server) == (
+    server = ServerView(Traffic.ACTIVE, responses=500, response_time=average)
+    assert estimate(Responses(timed=5, seconds=5 * recent), server) == (
         pytest.approx(shown),
         is_upper_bound,
     )

@@ -50,7 +50,7 @@ class MixedSite(Site):
         seen = set()
         for _ in range(seconds):
             self.run(1)
-            seen |= {*self.judge.findings.overloaded, *(each.server for each in self.judge.findings.backlogs)}
+            seen |= {*self.judge.report.overloaded, *(each.server for each in self.judge.report.backlogs)}
         return seen
 
     def slow_down(self, servers, seconds):

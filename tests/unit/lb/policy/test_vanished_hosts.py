@@ -21,12 +21,13 @@ class Site(Balancer):
         self.connections, self.may_close, self.status, self.heard_ago = 3, True, "failed", 0
         self.is_silent, self.is_paused, self.kept_as = True, False, None
         self.view, self.connect_timeout, self.other_notes = DOWN, 4, ()
+        self.connecting, self.check_interval, self.is_minority = None, 2, False
 
     def run(self, seconds, **changes):
         """Return the seconds at which connections were closed."""
         vars(self).update(changes)
         self.views[ServerName("web", "a")] = replace(self.view, requests=self.connections)
-        decisions = self.decisions.snapshot
+        decisions = replace(self.decisions.snapshot, is_minority=self.is_minority)
         if self.kept_as:
             decisions = replace(
                 decisions, notes=(Note("a", Topic.HELD, self.kept_as, "web"), *self.other_notes)
@@ -41,11 +42,12 @@ class Site(Balancer):
         membership = Membership(
             lambda _: self.status == "suspect", lambda _: self.status == "failed", heard, 1
         )
-        rules = {"web": BackendRules(may_close_streams=self.may_close, connect_timeout=self.connect_timeout)}
+        times = {"connect_timeout": self.connect_timeout, "check_interval": self.check_interval}
+        rules = {"web": BackendRules(may_close_streams=self.may_close, **times)}
         probed = self.servers.to_probe(self.views, decisions.plan, rules, membership)
         silent = set(probed if self.is_silent else ())
         paused = set(probed if self.is_paused else ())
-        return self.servers.to_close(silent, paused, decisions, membership, self.now)
+        return self.servers.to_close(silent, paused, decisions, membership, self.now, self.connecting)
 
 
 @pytest.mark.parametrize("kept_as", [None, WaitReason.LAST])
@@ -105,6 +107,43 @@ def test_requests_that_are_still_connecting_get_their_timeout(connect_timeout, c
     site = Site()
     assert site.run(10, view=TIMED_OUT, connect_timeout=connect_timeout) == []
     assert site.run(closed_at, view=DOWN)[:1] == [closed_at - 10]
+
+
+def test_a_long_connect_timeout_delays_nothing_once_no_request_is_connecting():
+    site = Site()
+    assert site.run(21, connect_timeout=60) == []
+    assert not site.servers.awaits_connects
+    assert site.run(5, connecting={ServerName("web", "a")}) == []
+    assert site.servers.awaits_connects
+    assert site.run(5, connecting={ServerName("web", "b")}) == [0]
+
+
+RARE_CHECKS = {"view": UP, "kept_as": WaitReason.DISPUTED, "check_interval": 60, "connecting": set()}
+
+
+def test_probes_overrule_a_rare_health_check():
+    assert Site().run(30, **RARE_CHECKS) == [21]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"check_interval": 5},
+        {"is_minority": True},
+        {"connecting": None},
+        {"connecting": {ServerName("web", "a")}},
+    ],
+    ids=lambda change: str(change)[:30],
+)
+def test_a_server_that_passes_its_health_check_keeps_its_connections_with(change):
+    assert Site().run(100, **RARE_CHECKS | change) == []
+
+
+def test_a_rare_health_check_decides_again_once_the_server_has_accepted_a_probe():
+    site = Site()
+    site.run(1, **RARE_CHECKS, is_paused=True, is_silent=False)
+    assert site.run(100, is_paused=False, is_silent=True) == []
+    assert site.run(30, view=DOWN, kept_as=None) == [15]
 
 
 def test_a_last_server_in_rotation_waits_for_no_connecting_request():

@@ -3,11 +3,13 @@
 import pytest
 
 from gossip.drain.holds import FALLBACK_CLAIM, Kind, Phase
+from gossip.serf.tags import SUPERVISED
 from gossip.wire.serf_messages import LeaveIntent
+from lb.policy.last_servers import MAX_DEFAULT_DRAIN_TIME
 from lb.policy.rotation import Cause
 from tests.unit.lb.policy import harness
 from tests.unit.lb.policy.harness import held
-from tests.unit.lb.queries.harness import DOWN, Balancer
+from tests.unit.lb.queries.harness import DOWN, WEB, Balancer
 
 WAIT = 10.0
 A = ("a", "web", "")
@@ -76,3 +78,21 @@ def test_a_leaving_server_is_closed_to_sticky_clients_whether_or_not_requests_ca
     lb.rig.say(LeaveIntent(5, "a"))
     lb.exclude(Cause.OPERATOR_DRAIN, "b")
     assert [server.member for server in lb.decisions.held(lb.now).leaving] == ["a"]
+
+
+@pytest.mark.parametrize(
+    ("tags", "backend", "is_drained"),
+    [({SUPERVISED: "1"}, "web", True), ({}, "web", False), ({SUPERVISED: "1"}, "api", False)],
+)
+def test_by_default_requests_wait_briefly_for_a_last_server_that_stops_with_its_agent(
+    tags, backend, is_drained
+):
+    lb = Balancer(0, hosts={"a": WEB | tags}, waiting_by_default=frozenset([backend]))
+    lb.exclude(Cause.OPERATOR_DRAIN, "a")
+    assert lb.decisions.last_servers == {A}
+    lb.rig.say(LeaveIntent(5, "a"))
+    lb.decide()
+    lb.wait(MAX_DEFAULT_DRAIN_TIME - 0.1)
+    assert (A in lb.decisions.draining) is is_drained
+    lb.wait(0.2)
+    assert lb.decisions.last_servers == {A}

@@ -23,6 +23,7 @@ from tests.unit.lb.queries.harness import Balancer
         ("leaving", "has_sessions", "maintenance"),
         ("unknown", "", "undecided"),
         ("absent", "", "kept"),
+        ("absent", "may_abort_requests", "kept when_idle"),
         ("absent", "requests_wait", "kept must_pass"),
     ],
 )

@@ -134,7 +134,7 @@ class Balancer:
         """Ask for a turn. A deploy that has no hold yet gets one that claims the turn."""
         if all(hold.id != hold_id for hold in holds_in(self.tags(name))):
             self.hold(name, Phase.CLAIMING, hold_id, targets)
-        return self.ask(name, Question.TURN, hold_id, targets, **{"is_cancellable": True} | fields)
+        return self.ask(name, Question.TURN, hold_id, targets, **fields)
 
     def drain(self, name, hold_id="x", **fields):
         """Return the report on a drain after as many polls as an idle server needs."""

@@ -245,12 +245,14 @@ def test_a_leaving_member_is_answered_once_when_its_requests_have_finished():
     assert balancer.poll(IDLE_POLLS) == [protocol.DRAINED]
 
 
-def test_a_leaving_member_hears_in_time_how_many_requests_are_left():
-    balancer = Balancer()
+@pytest.mark.parametrize(("peer", "response"), [(UP, b"cut 7 covered"), (DOWN, b"cut 7")])
+def test_a_leaving_member_hears_in_time_how_many_requests_are_left(peer, response):
+    balancer = Balancer(2)
     leave(balancer, "a")
+    balancer.show("b", peer)
     balancer.show("a", DRAINED, requests=3, old_requests=4)
     balancer.wait(MAX_WAIT - MARGIN)
-    assert balancer.poll() == [protocol.CUT + b" 7"]
+    assert balancer.poll() == [response]
 
 
 def test_a_member_without_servers_is_answered_at_once_even_without_the_proxy():

@@ -5,7 +5,7 @@ import pytest
 from gossip.deploy.soak import Soak
 from gossip.drain.hold_query import Question, Verdict
 from gossip.drain.holds import Kind, Phase
-from lb.policy.error_rate import WINDOW
+from gossip.drain.thresholds import WINDOW
 from lb.policy.rotation import Cause
 from lb.policy.view import AttemptCounters
 from lb.queries.release_history import PROVING_TIME

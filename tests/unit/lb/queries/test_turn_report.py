@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from gossip.drain.hold_query import Question, Verdict
 from gossip.drain.holds import Kind, Phase
-from lb.policy.error_rate import WINDOW
+from gossip.drain.thresholds import WINDOW
 from lb.policy.rotation import Cause
 from lb.queries.backend_hosts import ABSENT_TIME, REBOOT_TIME, StoppedRelease
 from lb.queries.seen_deploys import SeenDeploys
@@ -379,9 +379,8 @@ def test_a_release_that_is_stopped_during_a_drain_does_not_start_unless_it_is_a_
         balancer.hold(name, Phase.DRAINING, V2)
         balancer.show(name, MAINTENANCE)
     fail_deploy(balancer, "a", "f:v2")
-    assert balancer.drain("b", V2, is_cancellable=True).verdict is CANCELLED
-    assert balancer.drain("b", V2).verdict is YES, "an earlier version would not understand"
-    assert balancer.drain("c", V2, is_cancellable=True).verdict is YES
+    assert balancer.drain("b", V2).verdict is CANCELLED
+    assert balancer.drain("c", V2).verdict is YES
 
 
 def test_a_release_whose_container_was_withdrawn_is_stopped_and_delays_no_other_release():
@@ -464,7 +463,7 @@ def test_cancel_ends_the_deploys_that_have_not_reached_their_commands():
     balancer.hold("e", Phase.WAITING, targets=("api",))
     assert cancel(balancer).reason == "the deploys on b, c have not ended yet"
     assert balancer.turn("c").reason == "an operator ran 'gossip cancel' on a"
-    assert balancer.drain("b", is_cancellable=True).verdict is CANCELLED
+    assert balancer.drain("b").verdict is CANCELLED
     for name in "bc":
         balancer.hold(name, None)
     balancer.hold("d", Phase.WAITING)
@@ -472,14 +471,6 @@ def test_cancel_ends_the_deploys_that_have_not_reached_their_commands():
     assert report.verdict is YES
     assert report.reason == "cancelled the deploys on b, c; the deploys on a have started, and will finish"
     assert (balancer.turn("d").verdict, balancer.turn("e", targets=("api",)).verdict) == (YES, YES)
-
-
-def test_cancel_does_not_claim_a_deploy_of_an_earlier_version_that_has_got_its_turn():
-    balancer = Balancer()
-    balancer.turn("b", is_cancellable=False)
-    assert cancel(balancer).verdict is PENDING
-    balancer.hold("b", Phase.DRAINING)
-    assert cancel(balancer).reason == "no deploy was waiting; the deploys on b have started, and will finish"
 
 
 def test_cancel_does_not_wait_for_the_deploys_of_dead_members():

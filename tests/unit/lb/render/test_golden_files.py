@@ -14,8 +14,8 @@ GOLDEN = Path(__file__).with_name("golden")
 WAITS = {"wait_for_server": "30s"}
 
 
-def generated(template=None, **table):
-    return {"settings": {"backend": {"web": table}}, "template": template}
+def generated(**table):
+    return {"settings": {"backend": {"web": table}}}
 
 
 def user_managed(*lines, **settings):
@@ -29,7 +29,6 @@ CASES = {
     "generated-page-waiting": generated(page_cookie="PAGE", **WAITS),
     "generated-own-lines": generated(lines=["balance source", "default-server inter 5s observe layer7"]),
     "generated-waiting-blocked": generated(lines=["option allbackups"], **WAITS),
-    "generated-old-template": generated("template-6cbb2d8.j2", sticky_cookie="SRV"),
     "user-managed-plain": user_managed(),
     "user-managed-tcp": user_managed("mode tcp"),
     "user-managed-own-lines": user_managed("option persist", "retries 1", "default-server inter 5s"),

@@ -134,12 +134,13 @@ A, B = "server a 10.0.0.1:443", "server b 10.0.0.2:443"
 )
 def test_options_of_all_own_servers_are_printed_as_a_default_server_line(lines, options):
     advised = f"add 'default-server {options}' below line 17"
-    assert server_advice(*lines) == [f"new servers will lack the options of your server lines: {advised}"]
+    assert server_advice(*lines) == [f"new servers can lose the options of your server lines: {advised}"]
     assert server_advice(*lines, f"default-server {options}") == []
 
 
 def test_options_in_which_own_servers_differ_are_named():
-    shared, differing = server_advice(f"{A} ssl maxconn 5", f"{B} ssl maxconn 9 send-proxy")
+    closed, shared, differing = server_advice(f"{A} ssl maxconn 5", f"{B} ssl maxconn 9 send-proxy")
+    assert "gets no new servers, because the server lines differ in send-proxy" in closed
     assert "'default-server ssl'" in shared
     assert differing.startswith("your server lines differ in maxconn, send-proxy: ")
 

@@ -28,9 +28,8 @@ from lb.policy.plan import make_plan
 from lb.settings.loader import conflict_warnings, explained_lb_config, load_settings
 from lb.site.load import prepare_site
 from lb.status.lost_passwords import warn_about_lost_passwords
-from tests.support.paths import ROOT
 
-OLD_TEMPLATE = (ROOT / "tests/compat/files/template-432d58f.j2").read_text()
+OLD_TEMPLATE = default_template().replace("backend.rules", "[]").replace("route_lookup", "[]")
 WWW = "a.example=web,www.a.example=https://a.example"
 AUTH, PATHS = "BACKEND_WEB_BASIC_AUTH", "BACKEND_WEB_BASIC_AUTH_PATHS"
 
@@ -119,8 +118,9 @@ def test_only_plain_http_requests_are_looked_up_twice(load, lines):
         ({AUTH: "a:sesame", "template": "backend web\n"}, "has no effect on"),
         *(
             ({name: "a:sesame"}, "a password needs")
-            for name in ("BASIC_AUTH", "BASICAUTH", "BACKEND_SHOP_BASIC_AUTH", "BACKEND_WEB_BASIC_AUHT")
+            for name in ("BASIC_AUTH", "BASICAUTH", "BACKEND_SHOP_BASIC_AUTH")
         ),
+        ({"BACKEND_WEB_BASIC_AUHT": "a:sesame"}, "did you mean GOSSIP_LB_BACKEND_WEB_BASIC_AUTH"),
         ({"ROUTES": WWW, "template": OLD_TEMPLATE}, "use route_lookup"),
     ],
 )

@@ -101,7 +101,7 @@ def test_any_text_is_rejected_with_advice_or_round_trips_and_stays_one_word(valu
         message = str(error)
     else:
         assert parse_route_table(table) == table
-        assert all(CONDITION.fullmatch(route.short_condition) for route in parse(table))
+        assert all(CONDITION.fullmatch(route.condition) for route in parse(table))
         assert all(KEY.fullmatch(route.key) for route in parse(table))
         return
     assert message.isprintable()

@@ -21,7 +21,6 @@ from lb.haproxy.render.https import (
     Https,
     HttpsSettings,
     check_networks,
-    forwarding_rules,
     is_https_line,
 )
 from lb.haproxy.render.render_config import RenderConfig
@@ -205,10 +204,12 @@ def test_a_user_managed_file_takes_deploy_limits_and_gains_no_headers(tmp_path: 
 
 
 def test_a_template_that_would_ignore_a_setting_is_rejected() -> None:
-    template = default_template().replace("frontend.rules", "()").replace("backend.lines", "()")
+    template = default_template().replace("backend.lines", "()")
+    template = template.replace("frontend.binds", "[':80']").replace("frontend.rules", "()")
     assert b"option httpchk GET /up" in render(LbConfig(health_check="/up"), template=template)
     for config in (
         LbConfig(https=HttpsSettings(certificates="/c")),
+        LbConfig(trusted_proxies=("192.0.2.0/24",)),
         LbConfig(backend={"web": BackendSettings(lines=("retries 1",))}),
     ):
         with pytest.raises(ConfigError, match="has no effect on the template"):
@@ -222,11 +223,6 @@ def test_a_sticky_cookie_needs_the_backends_rules_or_the_templates_own_cookie_li
         render(config, template=template)
     own_line = template.replace("    balance ", "    cookie {{ backend.sticky_cookie }} insert\n    balance ")
     assert render(config, template=own_line)
-
-
-def test_trusted_proxies_without_https_is_a_warning() -> None:
-    (warning,) = conflict_warnings({"trusted_proxies": ("10.0.0.1",)}, None, {})
-    assert warning.startswith("trusted_proxies has no effect without [lb.https]")
 
 
 @pytest.mark.parametrize(
@@ -262,11 +258,6 @@ def test_hsts_is_sent_without_a_redirect(subdomains, policy):
     )
     [rule] = Https(https, "/list", ("a.example",)).rules()
     assert f'"max-age={policy}"' in rule
-
-
-def test_the_operators_own_forwardfor_is_not_repeated():
-    _comment, rule = forwarding_rules((), is_edge=False, has_forwardfor=True)
-    assert "X-Forwarded-Proto" in rule
 
 
 @pytest.mark.parametrize(
@@ -310,7 +301,7 @@ def test_a_page_stays_one_word_of_one_line(text: str, path: str) -> None:
     given_page, plain = (parse_config(file) for file in files)
     assert list(map(len, given_page.other_lines)) == list(map(len, plain.other_lines))
     assert given_page.proxies["web"].is_in_maintenance
-    assert b"$" not in given_page.content
+    assert given_page.content.count(b"$") == plain.content.count(b"$")
 
 
 def test_only_addresses_without_a_host_include_ipv6(tmp_path: Path) -> None:
@@ -377,8 +368,6 @@ def test_the_descriptor_limit_gives_way_to_the_operators_maxconn(tmp_path: Path)
     ("text", "warning"),
     [
         ("stop_haproxy_on_exit = true", "stop_haproxy_on_exit has no effect without start_haproxy"),
-        ('join_wait = "1s"', "join_wait has no effect"),
-        ("min_backends = 2\nmin_servers = 3", "min_backends has no effect"),
         ('health_check = "/a"\nhaproxy.health_check = "/b"', "health_check in [lb.haproxy] has no effect"),
         ('stats_bind = ""\nstats_auth = "a:b"', "stats_auth has no effect"),
         ('haproxy.global_lines = ["zero-warning"]', "zero-warning in global_lines has no effect"),
@@ -440,7 +429,7 @@ def test_a_template_that_ignores_the_https_header_is_named(tmp_path: Path) -> No
     text = f'[lb]\ntemplate = "{tmp_path}/own"\nmaster_socket = "{tmp_path}/m"\nhealth_check = "/up"\n'
     config = load(tmp_path, text + 'listen = ["127.0.0.1:80"]\nbackend.web.health_check_https = true')
     _, (warning,) = start(config, start(config, None, "web")[0])
-    assert warning.startswith("health_check_https in [lb.backend.web] has no effect")
+    assert warning.startswith("health_check_host or health_check_https in [lb.backend.web] has no effect")
 
 
 @pytest.mark.needs("ipv6")
@@ -458,11 +447,10 @@ def test_a_frontend_may_take_a_part_of_the_port_of_another_frontend(tmp_path: Pa
     assert [frontend.binds for frontend in config.render.frontends] == [("*:80",), (bind,)]
 
 
-def test_a_template_without_the_check_interval_accepts_the_present_and_the_old_default() -> None:
+def test_a_template_without_the_check_interval_accepts_only_the_default() -> None:
     template = default_template().replace("config.health_check_interval", "'1s'")
     template = template.replace("backend.health_check_interval", "'1s'")
-    for interval in ("2s", "500ms"):
-        Renderer(RenderConfig(health_check_interval=interval), template)
+    Renderer(RenderConfig(health_check_interval="2s"), template)
     with pytest.raises(ConfigError, match="health_check_interval"):
         Renderer(RenderConfig(health_check_interval="3s"), template)
 

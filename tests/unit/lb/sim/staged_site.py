@@ -7,7 +7,7 @@ from gossip.deploy.outcome import DeployOutcome, Result
 from gossip.drain.protocol import TAG, VERSION
 from gossip.sim.cluster import NO_HOST, Cluster
 from gossip.sim.errors import InvariantViolationError
-from lb.sim.balancer import SETTLE, SimulatedBalancer
+from lb.sim.balancer import SimulatedBalancer
 from lb.sim.deploys import Deploys
 from lb.sim.roles import BACKEND, BALANCER, POOL
 from lb.sim.servers import Servers
@@ -28,7 +28,7 @@ class StagedSite:
         self.cluster.add("n0", tags=BALANCER | {TAG: VERSION}, offset=1000)
         for number, pool in enumerate(pools, 1):
             self.servers.listen(self.cluster.add(f"n{number}", tags=BACKEND | {POOL: pool}, offset=1000))
-        balancer = SimulatedBalancer(self.cluster, self.servers, self.hosts["n0"], SETTLE, self.log)
+        balancer = SimulatedBalancer(self.cluster, self.servers, self.hosts["n0"], self.log)
         self.haproxy = balancer.haproxy
         self.deploys = Deploys(self.cluster, self.servers, {"n0": balancer}, self.log)
         for name in self.hosts:

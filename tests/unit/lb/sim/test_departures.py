@@ -19,18 +19,12 @@ from lb.sim.deploy_generator import generate_any
 from lb.sim.roles import BALANCER, COOKIE, WAIT_FOR_SERVER, Cookie, cast, cookie_of
 from lb.sim.routing import RIGHT_SERVICE
 from tests.unit.lb.sim import deploy_scenarios
-from tests.unit.lb.sim.harness import play
+from tests.unit.lb.sim.harness import play, without_wait
 
 SCENARIOS = Path(__file__).with_name("scenarios")
 SEEDS = range(100)
 FOUND = (27, 274, 340, 661, 799, 1125, 1206, 2164, 2865, 3024, 3294)
 """Seeds of the swarm that once showed a mistake of the policy or of the model."""
-FOUND_WITH = {340: {"catch_up": False}}
-"""The protocol with which a seed was found, if today's random numbers lead it elsewhere.
-
-Seed 340 now meets a known limit, which `end_maintenance` of the Runtime API describes: a server has just
-returned from maintenance, and the only other server crashes before the first health check.
-"""
 
 
 def never_ask(monkeypatch):
@@ -72,9 +66,9 @@ def check_planted_bug(scenarios, plant, rule, monkeypatch):
 
 
 def settings_of(scenario):
-    """Return the kind of `scenario`, its cookie, and whether its requests wait."""
+    """Return the kind of `scenario`, its cookie, and whether it sets `wait_for_server`."""
     tags = scenario.tags["n0"]
-    return scenario.name.split()[0], cookie_of(tags), tags[WAIT_FOR_SERVER] != "0s"
+    return scenario.name.split()[0], cookie_of(tags), tags[WAIT_FOR_SERVER] not in ("", "0s")
 
 
 def test_swarm_combines_each_cookie_with_waiting_in_both_kinds_of_scenario():
@@ -86,8 +80,7 @@ def test_swarm_combines_each_cookie_with_waiting_in_both_kinds_of_scenario():
 @pytest.mark.system
 @pytest.mark.parametrize("seed", FOUND)
 def test_seed_that_once_failed_passes(seed):
-    scenario = generate_any(seed, 64)
-    assert play(replace(scenario, swim=scenario.swim | FOUND_WITH.get(seed, {})))[0] is None
+    assert play(generate_any(seed, 64))[0] is None
 
 
 def test_scenario_without_the_cookie_tag_is_sticky_only_if_it_has_deploys():
@@ -118,7 +111,7 @@ def test_idle_site_skips_to_its_last_actions_once_its_deploy_has_ended():
 def test_swarm_finds_a_planted_bug_within_100_seeds(plant, cookie, monkeypatch):
     scenarios = (generate_any(seed, 64) for seed in SEEDS)
     sites = (each for each in scenarios if settings_of(each) == ("site", cookie, False))
-    check_planted_bug(sites, plant, AVAILABILITY, monkeypatch)
+    check_planted_bug(map(without_wait, sites), plant, AVAILABILITY, monkeypatch)
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from gossip.deploy.outcome import Result
 from gossip.drain import turns
 from gossip.sim.scenario import read_scenario
-from lb.policy import rules
+from lb.policy import last_servers
 from lb.policy.holds import HeldServers
 from lb.policy.reconciler import Reconciler
 from lb.queries import turn_report
@@ -162,7 +162,7 @@ def test_a_fix_for_a_site_that_is_down_is_tried_on_one_host_and_then_runs_on_all
 
 
 def test_recovery_invariant_fails_without_fallbacks(monkeypatch):
-    monkeypatch.setattr(rules, "_needs_fallbacks", lambda *_: False)
+    monkeypatch.setattr(last_servers, "_needs_fallbacks", lambda *_: False)
     assert play(last_host_fails_in_outage())[0].rule == RECOVERS
 
 
@@ -178,7 +178,7 @@ def test_request_invariant_fails_if_held_servers_are_only_drained(monkeypatch):
 
 def test_check_invariant_fails_if_an_old_result_is_believed(monkeypatch):
     monkeypatch.setattr(FreshCheck, "has_passed", lambda _self, server: server.health.is_up)
-    assert play(site("gossip-deploy n1 hang 0.02 0", servers=1))[0].rule == FRESH_CHECK
+    assert play(site("gossip-deploy n1 hang 0.02 0 unchecked", servers=1))[0].rule == FRESH_CHECK
 
 
 def test_limit_invariant_fails_if_every_turn_is_granted(monkeypatch):

@@ -4,8 +4,7 @@ import pytest
 
 from gossip.sim.actions import OperatorCommand, Partition
 from gossip.sim.scenario import Scenario, read_scenario
-from lb.policy import rules, server_set
-from lb.policy.rules import drain_reason
+from lb.policy import last_servers, server_set
 from lb.sim.availability import AVAILABILITY, was_avoidable
 from lb.sim.available_servers import AvailableServers, Expectation
 from lb.sim.change_invariants import LAST_SERVER
@@ -14,7 +13,7 @@ from lb.sim.haproxy import SimulatedRequest
 from lb.sim.roles import BACKEND, BALANCER, CONTAINER_HOST, POOL
 from lb.sim.routing import RIGHT_SERVICE
 from lb.sim.servers import ServerProcess
-from tests.unit.lb.sim.harness import FOUND, play
+from tests.unit.lb.sim.harness import FOUND, play, without_wait
 
 SEEDS = range(9)
 
@@ -28,12 +27,8 @@ def test_no_request_fails_on_a_generated_site(seed):
 
 @pytest.mark.system
 def test_availability_invariant_fails_if_the_last_server_may_be_drained(monkeypatch):
-    def drain_all(servers, view, _min_backends, _now):
-        stops = {server.key: drain_reason(server, view) for server in servers}
-        return {key: reason for key, reason in stops.items() if reason is not None}, frozenset()
-
-    monkeypatch.setattr(server_set, "keep_last", drain_all)
-    failures = [play(generate(seed, 64))[0] for seed in SEEDS]
+    monkeypatch.setattr(server_set, "keep_last", lambda *_: set())
+    failures = [play(without_wait(generate(seed, 64)))[0] for seed in SEEDS]
     assert {failure.rule for failure in failures if failure} <= {AVAILABILITY, LAST_SERVER}
     assert AVAILABILITY in {failure.rule for failure in failures if failure}
 
@@ -78,7 +73,7 @@ def test_the_last_server_gets_no_requests_after_another_service_took_its_address
 
 @pytest.mark.parametrize("orders", REUSES.values(), ids=REUSES)
 def test_the_routing_invariant_fails_if_the_last_server_is_kept_at_a_reused_address(orders, monkeypatch):
-    for module in (server_set, rules):
+    for module in (server_set, last_servers):
         monkeypatch.setattr(module, "is_abandoned", lambda *_: False)
     monkeypatch.setattr(server_set.ServerSet, "_find_replaced", lambda *_: {})
     failure, _ = play(site_with(orders))

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from gossip.sim.actions import Crash, LeaveCluster
 from gossip.sim.network import Conditions
 from gossip.sim.run import ScenarioRun
-from lb.policy import rules
+from lb.policy import last_servers
 from lb.policy.traffic.identity import UnverifiedServers
 from lb.sim.availability import AVAILABILITY
 from lb.sim.deploy_generator import generate_any
@@ -108,7 +108,7 @@ def test_a_leaving_server_gets_no_waiting_request(monkeypatch):
     def gives_up_after_a_second(server, _inputs, now):
         return now < server.changed_at + 1
 
-    monkeypatch.setattr(rules, "_is_worse_than_waiting", gives_up_after_a_second)
+    monkeypatch.setattr(last_servers, "_is_worse_than_waiting", gives_up_after_a_second)
     assert play(scenario)[0].rule == NOT_LEAVING
 
 

@@ -1,7 +1,11 @@
-"""Builds an example of any type of the status."""
+"""Builds examples of the status and its parts."""
+
+from lb.policy.assessment import AssessedPoll
+from lb.policy.error_rate import ErrorRates
+from lb.status.backends import BackendJudge
 
 EXAMPLES = {"str": "ok", "int": 1, "float": 1.0, "bool": False}
-MAPS = ("kept_servers", "drifted", "refused", "failed_balancers", "counts")
+MAPS = ("kept_servers", "drifted", "refused", "failed_balancers", "counts", "from_haproxy")
 
 
 def example(shape, key=""):
@@ -13,3 +17,9 @@ def example(shape, key=""):
     if "list of" in shape:
         return [example(shape["list of"])] if shape["list of"] else []
     return example(shape["each"]) if "each" in shape else {k: example(v, k) for k, v in shape.items()}
+
+
+def health_of(names, view, **facts):
+    """Return the health of backends that have had no traffic."""
+    rates = ErrorRates()
+    return BackendJudge(rates).health(names, AssessedPoll(rates, view, 0), **facts)

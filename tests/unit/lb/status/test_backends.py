@@ -18,8 +18,9 @@ from gossip.drain.health_query import (
     worst_first,
 )
 from lb.certificates.published import Certificate, CertificateSet
+from lb.policy.assessment import AssessedPoll
 from lb.policy.error_rate import ErrorRates
-from lb.policy.traffic.findings import Findings, Kept
+from lb.policy.traffic.report import JudgeReport, Kept
 from lb.policy.view import (
     AttemptCounters,
     BackendView,
@@ -32,13 +33,16 @@ from lb.policy.view import (
     WorkerIdentity,
     WorkerView,
 )
-from lb.status.backends import KEPT_BECAUSE, SHARED_CAUSE, BackendJudge, headline, shares
+from lb.status import findings
+from lb.status.backends import SHARED_CAUSE, BackendJudge, shares
 from lb.status.certificates import DAY, certificate_report
 from lb.status.metrics import MAX_SERVER_SERIES, server_metrics
+from lb.status.model import FindingRow
 from lb.status.releases import BackendReleases
 from lb.status.server_history import MAX_SERVER_EVENTS, ServerHistory
 from lb.status.server_rows import drain_text
 from lb.status.timeline import OutageKind, Outages
+from tests.unit.lb.status.examples import health_of
 
 UP = ServerView(Traffic.ACTIVE, check=Check(CheckState.PASSED))
 DOWN = ServerView(Traffic.DOWN, check=Check(CheckState.REFUSED, "Connection refused"))
@@ -52,11 +56,16 @@ def servers_of(**backends: list[ServerView]) -> dict[ServerName, ServerView]:
     return {ServerName(name, str(n)): row for name, each in backends.items() for n, row in enumerate(each)}
 
 
+def headline(backends, others):
+    rows = [FindingRow("cluster", "", text, severity=severity) for severity, text in others]
+    return findings.headline(backends, findings.with_backends(backends, rows, lambda _: None))
+
+
 class Site:
     """A backend ``api`` whose counters grow second by second, and the outages that are reported about it."""
 
     def __init__(self, servers: int) -> None:
-        self.now, self.findings = 0.0, Findings()
+        self.now, self.report = 0.0, JudgeReport()
         self.servers = [UP] * servers
         self.in_maintenance: set[str] = set()
         self.events: list[OutageKind] = []
@@ -85,7 +94,7 @@ class Site:
             )
             self._rates.observe(view)
             self.backends = backends = self._judge.health(
-                ["api"], view, self.in_maintenance, self.now, findings=self.findings
+                ["api"], AssessedPoll(self._rates, view, self.now), self.in_maintenance, report=self.report
             )
             self.events += [event.kind for event in self._outages.observe(backends, self.now)]
         return headline(backends, [])
@@ -113,12 +122,12 @@ class Site:
 )
 def test_headline_names_the_backend_that_has_a_problem(api, severity, text):
     view = WorkerView(servers=servers_of(web=[UP], api=api))
-    assert headline(BackendJudge(ErrorRates()).health(["web", "api"], view, set(), 0), []) == (severity, text)
+    assert headline(health_of(["web", "api"], view), []) == (severity, text)
 
 
 def test_worst_problem_leads_the_headline():
     warnings = [HealthLine(Severity.WARNING, "w")] * 3
-    backends = BackendJudge(ErrorRates()).health(["api"], WorkerView(servers={SERVER: UP}), set(), 0)
+    backends = health_of(["api"], WorkerView(servers={SERVER: UP}))
     assert headline(backends, [*warnings, HealthLine(Severity.CRITICAL, "c")]) == (
         "critical",
         "c; w; w; 2 more",
@@ -165,8 +174,8 @@ def test_errors_that_reach_no_server_count():
 
 
 def test_losing_the_last_server_is_one_outage_but_waiting_for_the_first_is_none():
-    outages, judge = Outages(), BackendJudge(ErrorRates())
-    assert not any(outages.observe(judge.health(["api"], WorkerView(), set(), now), now) for now in range(9))
+    outages = Outages()
+    assert not any(outages.observe(health_of(["api"], WorkerView()), now) for now in range(9))
     site = Site(1)
     site.servers = [DOWN]
     site.run(5)
@@ -223,7 +232,7 @@ def test_number_of_error_series_is_limited_to_the_worst_servers():
     servers = servers_of(api=[replace(UP, responses=100, errors=n + 1) for n in range(count)])
     for view in (WorkerView(), WorkerView(servers=servers)):
         rates.observe(view)
-    _, ratios = server_metrics(servers, {"api"}, rates, 0)
+    _, ratios = server_metrics(AssessedPoll(rates, view, 0), ["api"])
     assert ratios.samples.keys() == {("api", str(n)) for n in range(1, count)}
 
 
@@ -297,7 +306,7 @@ def test_response_for_top_keeps_the_worst_lines_and_counts_the_rest(lines):
 
 def test_an_overloaded_backend_is_a_warning_although_no_response_is_an_error():
     site = Site(2)
-    site.findings = Findings(overloaded={"api": 6.2})
+    site.report = JudgeReport(overloaded={"api": 6.2})
     text = "api: 2 of 2 servers healthy (overloaded: requests wait 6 s longer than usual)"
     assert site.run(1, (10, 0), (10, 0)) == (Severity.WARNING, text)
 
@@ -305,11 +314,12 @@ def test_an_overloaded_backend_is_a_warning_although_no_response_is_an_error():
 @pytest.mark.parametrize("reason", Kept)
 def test_a_failing_server_in_rotation_has_a_reason(reason):
     site = Site(2)
-    site.findings = Findings({} if reason is Kept.NO_EVIDENCE else {SERVER: reason})
+    site.report = JudgeReport({} if reason is Kept.NO_EVIDENCE else {SERVER: reason})
     line = site.run(3, (10, 10), (10, 0))
     assert site.backends[0].kept == {SERVER.server: reason}
-    assert reason in KEPT_BECAUSE
-    assert ("would be overloaded" in line.text) == (reason is Kept.OVERLOAD)
+    [finding] = findings.backend_findings(site.backends[0], [], site.now)
+    assert "0 is not ejected, because" in finding.remedy
+    assert "ejected" not in line.text
 
 
 @pytest.mark.parametrize(("errors", "blamed"), [((0, 0), ()), ((0, 1), ("1",)), ((90, 1), ("0",))])
@@ -326,5 +336,5 @@ def test_backend_counts_the_requests_in_flight_and_those_without_a_response_head
     busy = replace(UP, requests=5, responses=2, attempts=AttemptCounters(5))
     for view in (WorkerView(), WorkerView(servers=servers_of(api=[busy, busy]))):
         rates.observe(view)
-    [api] = BackendJudge(rates).health(["api"], view, set(), 0)
+    [api] = BackendJudge(rates).health(["api"], AssessedPoll(rates, view, 0))
     assert (api.requests, api.waiting) == (10, 6)

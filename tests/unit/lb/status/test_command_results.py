@@ -1,22 +1,17 @@
-"""The text of a command's result, from the JSON of this load balancer or of an older one."""
+"""The text of a command's result, from the JSON of a load balancer."""
 
 import pytest
 
 from gossip.errors import CommandFailedError
-from lb.cli.format_outcome import format_drain, format_unfreeze
+from lb.cli.format_outcome import format_drain
 from lb.cli.responses import read_response
-from lb.status.command_results import DrainResult, UnfreezeResult
+from lb.status.command_results import DrainResult
 
-OLDEST = {"member": "web-1", "drained": True, "at": ["lb-1"], "silent": []}
+RESULT = {"member": "web-1", "drained": True, "at": ["lb-1"], "silent": []}
 
 
 def drain_text(**keys):
-    return " ".join(format_drain(read_response(OLDEST | keys, DrainResult)).split())
-
-
-def test_an_older_load_balancer_responds_without_the_newer_keys():
-    assert drain_text().startswith("the result for web-1 is unknown at lb-1: the running gossip-lb is too")
-    assert format_unfreeze(read_response({"frozen": False, "was_frozen": True}, UnfreezeResult)) == "unfrozen"
+    return " ".join(format_drain(read_response(RESULT | keys, DrainResult)).split())
 
 
 def test_each_load_balancer_is_named_once_with_its_result():

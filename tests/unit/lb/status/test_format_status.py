@@ -9,15 +9,15 @@ from lb.cli.format_status import format_status, read_status
 from tests.support.paths import ROOT
 from tests.unit.lb.status.examples import example
 
-RELEASE = ROOT / "tests/compat/released/e339ba1/balancer.json"
-STATUS = example(json.loads(RELEASE.read_text())["json"]["status"])
-HEALTHY = STATUS | {"headline": "web", "problem": "", "statistics_error": "", "changes": []}
+RELEASE = ROOT / "tests/compat/baseline/balancer.json"
+STATUS = example(json.loads(RELEASE.read_text())["json"]["status"]) | {"verdict": "ok"}
+HEALTHY = STATUS | {"headline": "web", "problem": "", "statistics_error": "", "changes": [], "highlight": ""}
 SERVER = STATUS["servers"][0] | {
     "member": "a",
     "instance": "",
     "container": "",
     "detail": "",
-    "error_ratio": 0.0,
+    "recent_traffic": None,
 }
 TRAFFIC = {
     "responses": 20,
@@ -82,20 +82,53 @@ def table_of(*servers):
     ("severity", "kind", "first_line"),
     [
         ("ok", "network", "OK: web, but read the notes"),
-        ("ok", "short outage", "OK: web"),
         ("critical", "network", "CRITICAL: web"),
     ],
 )
-def test_first_line_points_to_a_note_only_if_it_says_ok_and_the_cause_lasts(severity, kind, first_line):
+def test_first_line_points_to_a_note_only_if_it_says_ok(severity, kind, first_line):
     lines = lines_of(severity=severity, notes=[{"kind": kind, "text": "a cause"}])
     assert lines[:2] == [first_line, "note: a cause"]
 
 
-def test_backend_without_an_active_server_is_named_below_the_first_line():
-    assert lines_of(unserved=["shop"], on_backup=["api"])[1:3] == [
-        "NO SERVER: no request to backend shop can be answered",
-        "BACKUP ONLY: backend api uses its backup servers",
+@pytest.mark.parametrize(
+    ("severity", "first_line"),
+    [("ok", "OK: web, but a fact; read the notes"), ("warning", "WARNING: web; a fact")],
+)
+def test_first_line_has_the_highlight_at_any_severity(severity, first_line):
+    notes = [{"kind": "network", "text": "a cause"}]
+    assert lines_of(severity=severity, highlight="a fact", notes=notes)[0] == first_line
+
+
+def test_each_finding_is_stated_once():
+    def finding(text, **keys):
+        return {"kind": "backend", "subject": "", "text": text, "severity": "warning"} | keys
+
+    findings = [
+        finding("shop fails", cause="a cause", remedy="a remedy", since=1000, is_in_headline=True),
+        finding("a fourth problem"),
+        finding("an observation", remedy="a hint", severity="ok"),
     ]
+    backend = STATUS["backends"][0] | {"name": "shop", "severity": "warning", "summary": "shop fails"}
+    lines = lines_of(severity="warning", headline="shop fails", findings=findings, backends=[backend])
+    assert lines[:4] == [
+        "WARNING: shop fails",
+        "note: a cause; a remedy (began 1 s ago)",
+        "WARNING: a fourth problem",
+        "note: an observation; a hint",
+    ]
+    assert "backend shop (warning)" in lines
+
+
+@pytest.mark.parametrize(("is_failing", "count"), [(False, 2), (True, 0)])
+def test_errors_of_a_failing_server_are_no_difference_and_no_change(is_failing, count):
+    difference = {"measure": "5xx", "own": 1, "peers": 0, "text": "errors differ"}
+    change = {"at": 0, "measure": "5xx", "before": 0, "after": 1, "text": "errors rose"}
+    facts = {
+        "is_failing": is_failing,
+        "recent_traffic": TRAFFIC | {"differences": [difference], "changes": [change]},
+    }
+    lines = lines_of(servers=[SERVER | facts], backends=[STATUS["backends"][0] | facts])
+    assert " ".join(lines).count("errors ") == count
 
 
 def test_change_of_the_requests_without_a_backend_is_shown_after_they_have_ended():
@@ -103,11 +136,6 @@ def test_change_of_the_requests_without_a_backend_is_shown_after_they_have_ended
     change = {"at": 0, "measure": "traffic", "before": 9, "after": 0, "text": "traffic fell"}
     assert "requests that reached no backend" not in lines_of(without_backend=idle)
     assert "  traffic fell (2 s ago)" in lines_of(without_backend=idle | {"changes": [change]})
-
-
-def test_backend_of_an_older_balancer_has_its_rate_and_errors():
-    row = {"responses_per_second": 2.5, "recent_responses": 40, "recent_errors": 3}
-    assert "2.5 responses/s; 3 of the last 40 had status 5xx" in printed("backends", row)
 
 
 @pytest.mark.parametrize(
@@ -165,9 +193,7 @@ def test_state_that_haproxy_does_not_report_is_a_question_mark():
         ({"recent_traffic": TRAFFIC}, "2 5% 10% 20% 40ms"),
         ({"recent_traffic": TRAFFIC | {"is_time_upper_bound": True}}, "2 5% 10% 20% <40ms"),
         ({"recent_traffic": TRAFFIC | {"response_time": None}}, "2 5% 10% 20% -"),
-        ({"recent_responses": 8, "error_ratio": 0.25}, "- - - 25% -"),
-        ({"recent_responses": 8, "error_ratio": None}, "- - - 0% -"),
-        ({"recent_responses": None, "error_ratio": None}, "- - - - -"),
+        ({"recent_traffic": None}, "- - - - -"),
     ],
 )
 def test_row_has_the_rate_the_shares_of_3xx_4xx_and_5xx_and_the_time(server, cells):

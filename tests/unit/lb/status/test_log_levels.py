@@ -8,6 +8,8 @@ from lb.haproxy.process.log_levels import MAX_FAILED_SERVERS, LogLevels
 PASSED = "is UP, reason: Layer4 check passed, check duration: 0ms. 1 active and 0 backup servers online."
 FAILED = 'is DOWN, reason: Layer4 connection problem, info: "Connection refused", check duration: 0ms.'
 LIFE = [
+    ("Backup Server web/lb:wait is going DOWN for maintenance. 0 active and 0 backup servers left.", DEBUG),
+    ("backend 'web' has no server available!", DEBUG),
     ("Server web/a is UP/READY (leaving forced maintenance).", DEBUG),
     ("Server web/a is DOWN, changed from CLI. 0 active and 0 backup servers left.", DEBUG),
     ("backend 'web' has no server available!", DEBUG),
@@ -20,6 +22,8 @@ LIFE = [
     ("backend 'web' has no server available!", WARNING),
     (f"Server web/a {PASSED}", INFO),
     (f"Backup Server web/b {FAILED}", WARNING),
+    ("Backup Server web/lb:wait is going DOWN for maintenance. 0 active and 0 backup servers left.", DEBUG),
+    ("backend 'web' has no server available!", WARNING),
     ("Server web/c is going DOWN for maintenance (DNS NX status). 0 active and 0 backup servers left.", INFO),
 ]
 

@@ -1,6 +1,8 @@
 """Which samples the history keeps, and which changes it finds in them."""
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from gossip.system.wall_clock import WallClock
@@ -62,3 +64,16 @@ def test_newest_change_comes_first():
     samples = samples_of([100] * 8 + [0] * 4)
     samples[2] = replace(samples[2], servers=2)
     assert [each.measure for each in last_changes(samples)] == [Measure.TRAFFIC, Measure.SERVERS]
+
+
+@given(
+    st.lists(st.sampled_from([Responses(), Responses(100), Responses(100, 50), Responses(900)]), max_size=20)
+)
+def test_stored_comparisons_find_the_same_changes_and_leave_only_the_newest_samples(increases):
+    history, total = recorded([0]), Responses()
+    for number, increase in enumerate(increases, 1):
+        total += increase
+        history.record({"web": Reading(total)}, 10 * number)
+    samples = history.samples("web", Reading(total), 10 * len(increases))
+    assert last_changes(samples) == last_changes([replace(each, changes=None) for each in samples])
+    assert None not in [each.changes for each in samples[3:-3]]

@@ -1,7 +1,5 @@
 """The facts about traffic, from HAProxy's statistics to the words of the status."""
 
-from collections import Counter, defaultdict
-
 import pytest
 from msgspec.structs import replace
 
@@ -10,13 +8,12 @@ from gossip.drain.health_query import Severity
 from gossip.system.wall_clock import WallClock
 from lb.cli.format_status import WIDTH, format_status
 from lb.haproxy.api import show_stat
+from lb.policy.assessment import AssessedPoll
 from lb.policy.error_rate import ErrorRates
-from lb.policy.view import WorkerIdentity, WorkerView
-from lb.status.model import BackendRow, CommandStatus, Digests, ServerRow
+from lb.policy.view import Traffic, WorkerIdentity, WorkerView
+from lb.status.model import BackendRow, CommandStatus, Digests, HoldRow, ServerRow
 from lb.status.traffic_report import TrafficReport, main_facts
-
-COUNTERS = ("stot", "dreq", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx", "hrsp_5xx")
-FRONTEND, BACKEND, NO_ROUTE = ("http", "FRONTEND", 0), ("web", "BACKEND", 1), ("no:route", "BACKEND", 1)
+from tests.support.exchanges.model import BACKEND, FRONTEND, NO_ROUTE, Statistics
 
 
 class Site:
@@ -24,16 +21,9 @@ class Site:
 
     def __init__(self, servers="abc"):
         self.rates, self.now, self.pid, self.servers = ErrorRates(), 0, 1, list(servers)
-        self.report, self.counts = TrafficReport(self.rates), defaultdict(Counter)
-        self.down = set()
+        self.report, self.haproxy = TrafficReport(self.rates), Statistics()
+        self.down, self.severity, self.holds = set(), Severity.OK, ()
         self.run(1)
-
-    def send(self, where, status, count, milliseconds=10, is_denied=False):
-        """Count responses of the server `where`, or HAProxy's own in a frontend or a backend."""
-        rows = {FRONTEND, where} if isinstance(where, tuple) else {FRONTEND, BACKEND, ("web", where, 2)}
-        for row in rows:
-            added = {"stot": count, f"hrsp_{status // 100}xx": count, "dreq": count * is_denied}
-            self.counts[row].update(added, milliseconds=count * milliseconds)
 
     def healthy(self, count=3):
         return [(name, 200, count) for name in self.servers]
@@ -41,30 +31,19 @@ class Site:
     def run(self, seconds, *each_second):
         for _ in range(seconds):
             for responses in each_second:
-                self.send(*responses)
+                self.haproxy.send(*responses)
             self.now += 1
-            rows = [FRONTEND, BACKEND, NO_ROUTE, *(("web", name, 2) for name in self.servers)]
-            table = "\n".join(
-                [f"# pxname,svname,type,status,scur,rtime,{','.join(COUNTERS)}", *map(self.line, rows)]
-            )
-            self.view = WorkerView(
-                WorkerIdentity(self.pid, 0), self.now, *run_blocking(show_stat.parse(table))
-            )
+            parsed = run_blocking(show_stat.parse(self.haproxy.table(self.servers, self.down)))
+            self.view = WorkerView(WorkerIdentity(self.pid, 0), self.now, *parsed, self.haproxy.requests)
             self.rates.observe(self.view)
             if self.report.history.is_due(self.now):
                 self.report.record(self.view, ["web"], self.now)
-
-    def line(self, row):
-        counts = self.counts[row]
-        average = counts["milliseconds"] // max(counts["stot"], 1)
-        status = "DOWN" if row[1] in self.down else "UP"
-        return ",".join(map(str, (*row, status, 0, average, *(counts[name] for name in COUNTERS))))
 
     @property
     def status(self):
         numbers = dict.fromkeys(("servers", "healthy", "drained", "down", "serving"), 0)
         rates = {"responses_per_second": 0, "errors_per_second": 0}
-        backend = BackendRow(name="web", severity=Severity.OK, summary="web", routes=(), **numbers, **rates)
+        backend = BackendRow(name="web", severity=self.severity, summary="web", routes=(), **numbers, **rates)
         row = {"backend": "web", "address": "", "gossip": "alive", "haproxy": "UP", "sessions": 0, "since": 1}
         servers = tuple(
             ServerRow(name=each, member=each, notes=(), share=33.3, **row) for each in self.servers
@@ -76,12 +55,15 @@ class Site:
             headline="web",
             backends=(backend,),
             servers=servers,
+            holds=self.holds,
             verdict="ok",
             drained=(),
             **texts,
             **rest,
         )
-        return self.report.add_to(status, self.view, WallClock(self.now, self.now), self.now)
+        return self.report.add_to(
+            status, AssessedPoll(self.rates, self.view, self.now), WallClock(self.now, self.now)
+        )
 
     @property
     def web(self):
@@ -145,8 +127,8 @@ def test_ordinary_variation_is_no_difference(traffic):
 
 def test_4xx_of_a_server_counts_for_its_backend_even_if_the_backend_has_missed_it():
     site = Site()
-    site.send("a", 413, 4)
-    site.counts[BACKEND].update(hrsp_4xx=-4, hrsp_2xx=4)
+    site.haproxy.send("a", 413, 4)
+    site.haproxy.counts[BACKEND].update(hrsp_4xx=-4, hrsp_2xx=4)
     site.run(1)
     assert site.web.by_class == {"2xx": 0, "3xx": 0, "4xx": 4, "5xx": 0}
 
@@ -171,6 +153,45 @@ def test_own_responses_are_counted_where_haproxy_sent_them():
     assert list(main_facts(site.status, site.now))[-1].startswith("without a backend: 18 responses/s")
 
 
+@pytest.mark.parametrize("where", [BACKEND, FRONTEND])
+def test_denial_with_status_503_is_one_response(where):
+    site = Site()
+    site.run(1, (where, 503, 4, 0, True), (where, 403, 2, 0, True), (where, 503, 1))
+    row = site.web if where == BACKEND else site.status.without_backend
+    assert (row.responses, row.from_haproxy) == (7, {"denied": 6, "no server": 1})
+
+
+@pytest.mark.parametrize("unseen", [0, 5])
+def test_responses_of_a_departed_server_are_not_haproxys_own(unseen):
+    site = Site()
+    site.run(5, ("a", 200, 9), ("c", 500, 3), ("c", 404, 3), ("c", 302, 3))
+    site.servers.pop()
+    site.run(1, ("c", 500, unseen), (BACKEND, 403, 2, 0, True))
+    site.run(1, (BACKEND, 503, 1))
+    assert site.web.from_haproxy == {"denied": 2, "no server": 1}
+    assert site.web.by_class["5xx"] == 16 + unseen
+
+
+def test_responses_of_a_server_in_a_deploy_are_not_haproxys_own():
+    site = Site()
+    site.run(5, ("c", 500, 3))
+    in_maintenance = {
+        name: replace(each, traffic=Traffic.MAINTENANCE) for name, each in site.view.servers.items()
+    }
+    site.rates.observe(replace(site.view, servers=in_maintenance))
+    assert (site.web.responses, site.web.from_haproxy) == (15, {})
+
+
+def test_counters_that_a_new_worker_has_inherited_are_not_recent():
+    site = Site()
+    site.run(1, ("a", 500, 400), (FRONTEND, 403, 50, 0, True))
+    site.run(30, *site.healthy())
+    site.pid, site.haproxy.requests = 2, 0
+    site.run(5, *site.healthy())
+    assert site.web.by_class == {"2xx": 14 * 9, "3xx": 0, "4xx": 0, "5xx": 0}
+    assert site.status.without_backend.responses == 0
+
+
 @pytest.mark.parametrize(
     ("denied", "pages", "caveat"), [(9, 1, ", but 90% of the recent responses were 4xx"), (8, 1, "")]
 )
@@ -178,6 +199,74 @@ def test_first_line_says_if_nearly_no_client_gets_a_page(denied, pages, caveat):
     site = Site()
     site.run(30, (FRONTEND, 429, denied, 0, True), ("a", 200, pages))
     assert format_status(site.status, site.now).splitlines()[0] == f"OK: web{caveat}"
+
+
+@pytest.mark.parametrize(
+    ("after", "text"),
+    [
+        ([("a", 200, 9)], ""),
+        ([("a", 200, 3), ("a", 404, 6)], "4xx rose from 0% to 67% in web"),
+        ([], "traffic fell from 9/s to 0/s in web"),
+        ([("a", 200, 30), ("a", 404, 10)], "traffic rose from 9/s to 40/s in web"),
+        ([("a", 200, 7, 1000), ("a", 404, 2, 1000)], "response time rose from 10 ms to 1 s in web"),
+        (
+            [("a", 200, 6), ("b", 200, 2), ("b", 404, 1)],
+            "b differs in web (4xx: 33% here, 0% at the other servers)",
+        ),
+    ],
+)
+def test_first_line_names_the_largest_current_difference_or_change(after, text):
+    site = Site()
+    site.run(100, ("a", 200, 9))
+    site.run(60, *after)
+    assert site.status.highlight == text
+
+
+def test_first_line_names_no_improvement_and_no_single_visitor():
+    site = Site()
+    site.run(100, ("a", 200, 1), ("a", 404, 8))
+    site.run(60, ("a", 200, 9))
+    assert (site.changes, site.status.highlight) == (["4xx fell from 89% to 0%"], "")
+    site = Site()
+    site.run(100, ("a", 200, 1))
+    site.run(60)
+    assert (site.changes, site.status.highlight) == (["traffic fell from 1/s to 0/s"], "")
+
+
+def test_first_line_drops_a_change_that_has_faded():
+    site = Site()
+    site.run(100, ("a", 200, 50))
+    for rejected in range(10, 0, -1):
+        site.run(60, ("a", 200, 50 - rejected), ("a", 404, rejected))
+    assert (site.changes, site.status.highlight) == (["4xx rose from 0% to 20%"], "")
+
+
+@pytest.mark.parametrize(
+    ("severity", "status", "is_named"),
+    [("ok", 500, True), ("warning", 500, False), ("warning", 404, True), ("critical", 404, False)],
+)
+def test_first_line_does_not_repeat_the_headline(severity, status, is_named):
+    site = Site()
+    site.severity = Severity(severity)
+    site.run(100, *site.healthy())
+    site.run(60, *site.healthy(2), ("b", status, 3))
+    assert bool(site.status.highlight) == is_named
+
+
+@pytest.mark.parametrize(
+    ("kind", "phase", "seconds", "text"),
+    [
+        ("deploy", "running", 120, "the deploy on a has not ended after 2 min"),
+        ("deploy", "running", 119, ""),
+        ("deploy", "waiting", 120, ""),
+        ("drain", "running", 120, ""),
+    ],
+)
+def test_first_line_names_a_long_deploy(kind, phase, seconds, text):
+    site = Site()
+    site.holds = (HoldRow("a", "1", kind, phase, "web", 1000 * site.now, "", ""),)
+    site.run(seconds)
+    assert site.status.highlight == text
 
 
 @pytest.mark.parametrize("offset", [0, 3, 7])
@@ -245,7 +334,7 @@ def test_history_keeps_15_minutes_across_a_reload():
     site = Site()
     site.run(100, ("a", 500, 9))
     site.run(500, *site.healthy())
-    site.pid, site.counts = 2, defaultdict(Counter)
+    site.pid, site.haproxy = 2, Statistics()
     site.run(500, *site.healthy())
     history = site.web.history
     assert sum(sample.duration for sample in history) == 900_000
@@ -270,7 +359,9 @@ def test_only_the_20_worst_backends_have_samples_and_only_those_with_responses(w
     [web] = site.status.backends
     backends = (*(replace(web, name=str(n)) for n in range(worse_backends)), web)
     status = replace(site.status, backends=backends)
-    status = site.report.add_to(status, site.view, WallClock(site.now, site.now), site.now)
+    status = site.report.add_to(
+        status, AssessedPoll(site.rates, site.view, site.now), WallClock(site.now, site.now)
+    )
     assert len(status.backends[-1].recent_traffic.history) == samples
 
 

@@ -174,17 +174,6 @@ def test_user_managed_file_keeps_its_mode_but_its_copies_hide_a_password(target:
     assert caplog.messages == []
 
 
-def test_passwords_that_an_earlier_release_left_are_hidden(target: Path) -> None:
-    for name in (target.name, ".lb.good", "haproxy.cfg.edited-20260101T000000Z-2", "haproxy.cfg.mine"):
-        target.with_name(name).write_bytes(SECRET)
-        target.with_name(name).chmod(0o644)
-    file = generated(target)
-    file.open()
-    file.passwords.hide_in_target()
-    file.close()
-    assert readable_by_all(target.parent) == {"haproxy.cfg.mine"}
-
-
 def test_file_stays_readable_with_one_warning_while_haproxys_user_is_unknown(target: Path, caplog) -> None:
     file = generated(target, lambda: None)
     file.swap(SECRET)

@@ -105,6 +105,21 @@ async def test_request_that_waits_for_its_retry_delays_the_deletion(site, nurser
         await wait_until_deleted(site)
 
 
+async def test_server_is_connecting_only_until_its_request_has_a_connection(site, nursery):
+    port = free_port()
+    config = content(site, {"a": port}, *ENDLESS_RETRIES, "option persist")
+    async with site.running(config), request(site.port, "/a"):
+        await wait_for_retry(site)
+        assert deletion.connecting(await site.haproxy.runtime.streams()) == {A}
+        (listener,) = await trio.open_tcp_listeners(port, host=HOST)
+        async with listener:
+            async for attempt in Retry():
+                with attempt:
+                    streams = await site.haproxy.runtime.streams()
+                    assert " srv=a " in streams
+                    assert not deletion.connecting(streams)
+
+
 async def relayed(site, nursery, before_command):
     """Return a client whose commands reach HAProxy only after `before_command` has returned."""
 

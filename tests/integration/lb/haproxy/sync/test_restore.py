@@ -10,8 +10,15 @@ from lb.haproxy.files.origin import FileOrigin
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.renderer import Renderer
-from lb.haproxy.sync.restore import RestoredServers, listed_registrations, restore_servers
+from lb.haproxy.sync.restore import (
+    RestoredServers,
+    listed_registrations,
+    restore_servers,
+    with_unlisted_servers,
+)
 from lb.policy.plan import MemberFact, PlanConfig, Registration, plan_members
+from tests.integration.lb.haproxy.sync.external_changes_harness import command
+from tests.support.real_haproxy import HOST
 
 PLAN = PlanConfig(weight_tag="weight")
 
@@ -106,3 +113,16 @@ def test_servers_of_a_removed_backend_are_not_restored_into_another_backend(old,
 )
 def test_server_that_cannot_be_a_member_is_not_restored(line: str) -> None:
     assert listed_registrations(f"backend web\n {line}\n".encode(), PlanConfig()) == ()
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_ready_servers_that_only_the_worker_has_are_restored_unless_an_operator_added_them(site):
+    restored = RestoredServers(FileOrigin.OURS, (Registration("web", "listed", HOST, 9, 100),))
+    assert await with_unlisted_servers(restored, site.haproxy, PLAN) == restored
+    async with site.running(site.content({"listed": 1, "unlisted": 2, "removed": 3})):
+        await command(site, "set server web/removed state drain")
+        await command(site, f"add server web/manual {HOST}:4")
+        await command(site, "set server web/manual state ready")
+        found = await with_unlisted_servers(restored, site.haproxy, PLAN)
+    assert found.claims == (*restored.claims, Registration("web", "unlisted", HOST, 2, 100))

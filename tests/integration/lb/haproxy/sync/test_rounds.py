@@ -19,8 +19,10 @@ from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.master_process import haproxy_command
 from lb.haproxy.process.validate import Validator
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.sync import runtime_or_reload
 from lb.haproxy.sync.applier import MAX_REASON_LENGTH, ApplierSettings, ConfigApplier, RenderError
+from lb.haproxy.sync.next_action import TIMEOUT_RETRY_DELAY
 from lb.haproxy.sync.running_config import MismatchKind
 from lb.haproxy.sync.runtime_update import Mode
 from lb.haproxy.sync.status import Blocker, SyncStatus
@@ -258,15 +260,15 @@ async def test_rejected_file_changes_nothing_and_is_retried_with_backoff(site: H
     old = site.content({"a": 1})
     bad = with_global(old, FAILS_CHECK)
     async with rounds_of(site, replace(SETTINGS, max_retry_delay=200.0), Validator(timeout=60)) as rounds:
-        worker, delays = await rounds.worker(), [await rounds.apply(bad)]
+        worker = await rounds.worker()
+        await rounds.apply(bad)
         since = rounds.applier.status.since
-        await rounds.run()
+        assert await rounds.run() > TIMEOUT_RETRY_DELAY
         assert len(logged(caplog, "lb.refused")) == 1
         for _ in range(2):
             rounds.applier.reconfigure(replace(SETTINGS, max_retry_delay=200.0))  # ends the backoff
-            delays.append(await rounds.run())
-        delays.append(await rounds.apply(with_global(bad, NEEDS_RELOAD)))
-        assert delays == [60.0, 120.0, 200.0, 60.0]
+            await rounds.run()
+        await rounds.apply(with_global(bad, NEEDS_RELOAD))
         status = rounds.applier.status
         assert (status.blocker, status.since) == (Blocker.REJECTED, since)
         assert FAILS_CHECK in status.problem
@@ -276,7 +278,7 @@ async def test_rejected_file_changes_nothing_and_is_retried_with_backoff(site: H
         await rounds.apply(site.content({"b": 1}))
         assert (rounds.applier.rejected, rounds.applier.status) == (None, SyncStatus())
     refused = logged(caplog, "lb.refused")
-    assert [(each.attempt, each.retry_in) for each in refused] == list(zip((1, 2, 3, 1), delays, strict=True))
+    assert [(each.attempt, each.retry_in) for each in refused] == [(1, 60), (2, 120), (3, 200), (1, 60)]
     assert refused[0].reason.startswith("configuration rejected: ")
     assert refused[0].digest == parse_config(bad).digest
     assert caplog.messages.count("haproxy is running the desired configuration") == 1
@@ -418,6 +420,26 @@ async def test_failed_reload_never_replaces_a_user_managed_file(site: HAProxySit
             await rounds.run()
             assert site.config.read_bytes() == edit
             assert rounds.applier.status.blocker is Blocker.REJECTED
+
+
+@pytest.mark.parametrize("bad_line", [FAILS_RELOAD, FAILS_CHECK])
+async def test_members_that_replace_an_own_server_are_added_while_the_edit_fails(site, bad_line) -> None:
+    own_line = f"    server own {HOST}:1\n"
+    base = f"defaults\n    mode http\nlisten web\n    bind {HOST}:{site.port}\n"
+
+    def rendered(text: str, **ports: int) -> bytes:
+        plan = site.plan(ports)
+        return ManagedBlockRenderer(text.encode(), ["web"], site.render_config).render(plan)
+
+    async with rounds_of(site, validator=Validator(timeout=60), is_user_managed=True) as rounds:
+        rounds.edit(rendered(base + own_line))
+        await rounds.run()
+        rounds.edit(rendered(f"global\n    {bad_line}\n{base}", b=2))
+        delay = await rounds.run()
+        assert (await names(site), rounds.applier.status.blocker) == ({"own"}, Blocker.REJECTED)
+        assert delay <= TIMEOUT_RETRY_DELAY
+        await rounds.run()
+        assert (await names(site), rounds.applier.status.blocker) == ({"own", "b"}, Blocker.REJECTED)
 
 
 async def test_edit_of_a_user_managed_file_is_not_undone_while_it_awaits_validation(site) -> None:

@@ -64,10 +64,10 @@ def edited(config):
     return parse_config(config.content + b"# edited\n")
 
 
-def table_with_digest(config, worker=WORKER, rows=""):
+def table_with_digest(config, worker=WORKER, rows="", variables=""):
     """Return the response of a worker that reports the digest of `config`, and has the server `rows`."""
     head = f"Pid: {worker.pid}\nStart_time_sec: {worker.started}\n{config.digest_variable}={config.digest}\n"
-    return ServerTable(head, _parse_backends([rows], {}), None)
+    return ServerTable(variables + head, _parse_backends([rows], {}), None)
 
 
 # --- trust
@@ -152,6 +152,14 @@ async def test_unknown_digest_is_estimated_only_for_the_recorded_worker(site, ru
     await running.known.save_as_good(config)
     assert await running.track_config(table_with_digest(unsaved)) == (config, False)
     assert await running.track_config(table_with_digest(unsaved, OTHER_WORKER)) is None
+
+
+async def test_unrecorded_worker_with_unsaved_updates_is_estimated_from_the_file_that_it_loaded(
+    site, running, config
+):
+    await running.known.save_as_good(config)
+    update = f"proc.{config.digest_variable}: type=str value=<{'f' * 64}>\n"
+    assert await running.track_config(table_with_digest(config, variables=update)) == (config, False)
 
 
 # --- updates without a reload

@@ -43,6 +43,11 @@ def test_a_server_that_the_worker_still_has_is_updated_and_other_changes_stay():
     assert update_instead_of_add([returning], change) == expected
 
 
+def test_returning_server_without_a_weight_loses_its_former_weight():
+    returning = NewServer(A, ("check",))
+    assert update_instead_of_add([returning], ServerChange((returning,))).weighted == ((A.name, 1),)
+
+
 @pytest.mark.parametrize(
     "change",
     [

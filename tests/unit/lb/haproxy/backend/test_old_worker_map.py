@@ -1,4 +1,4 @@
-"""The slots of an old worker's map, and the commands for a worker of 0.9.0 or earlier.
+"""The slots of an old worker's map.
 
 tests/unit/properties/test_old_worker_routing.py checks which requests are rerouted.
 """
@@ -7,12 +7,10 @@ from collections import Counter
 
 import pytest
 
-from lb.haproxy.backend.old_worker_routing import count_slots, legacy_commands, map_entries
+from lb.haproxy.backend.old_worker_routing import count_slots, map_entries
 from lb.policy.view import Check, CheckState, ServerName, ServerView, Traffic
 
 UP, DRAINED = ServerView(Traffic.ACTIVE), ServerView(Traffic.DRAINED)
-CRASHED = ServerView(Traffic.DOWN, check=Check(CheckState.REFUSED))
-STANDBY = ServerView(Traffic.STANDBY, is_backup=True)
 
 
 def servers(*views, backend="web"):
@@ -58,32 +56,3 @@ def test_backend_that_the_current_worker_lacks_has_no_entries():
 def test_one_refused_check_is_a_crash_only_once_the_server_is_down(traffic, outdated):
     refusing = ServerView(traffic, check=Check(CheckState.REFUSED))
     assert map_of(servers(UP, UP), servers(refusing, UP))["web"] == outdated
-
-
-@pytest.mark.parametrize(
-    ("old", "current", "server"),
-    [
-        pytest.param((UP, UP), (UP, UP), None, id="no change"),
-        pytest.param((UP, UP), (DRAINED, UP), "s1", id="drained"),
-        pytest.param((UP, UP), (UP,), "s0", id="removed"),
-        pytest.param((UP, UP), (CRASHED, UP), None, id="a retry hides a crash"),
-        pytest.param((DRAINED, UP), (DRAINED, UP), None, id="drained in both workers"),
-        pytest.param((UP, STANDBY), (UP, STANDBY), "+", id="the backup server is no longer needed"),
-    ],
-)
-def test_legacy_worker_gets_one_server_if_it_would_use_a_drained_server(old, current, server):
-    commands = legacy_commands(servers(*old, backend="my-web"), servers(*current, backend="my-web"))
-    assert list(commands) == ([f"set var proc.lb_use_my_web str({server})"] if server else [])
-
-
-def test_legacy_workers_are_spread_over_the_servers():
-    old, current = servers(UP, UP, UP), servers(DRAINED, UP, UP)
-    commands = {command for pid in (3000, 3001) for command in legacy_commands(old, current, pid)}
-    assert commands == {"set var proc.lb_use_web str(s1)", "set var proc.lb_use_web str(s2)"}
-
-
-def test_name_from_the_operators_file_stays_out_of_a_command_unless_it_is_safe():
-    assert not list(legacy_commands(servers(UP, UP, backend="a;b"), servers(DRAINED, UP, backend="a;b")))
-    own = {ServerName("web", "a;b"): UP}
-    commands = legacy_commands(servers(UP, UP) | own, servers(DRAINED, UP) | own)
-    assert list(commands) == ["set var proc.lb_use_web str(s1)"]

@@ -4,6 +4,7 @@ import pytest
 
 from lb.haproxy.backend.traits import read_rules, read_traits
 from lb.haproxy.config.parsed_config import parse_config
+from lb.policy.traffic.inputs import Eject
 
 
 def web(*lines):
@@ -29,15 +30,10 @@ def test_maintenance_aborts_requests_only_with_shutdown_sessions():
     assert not read_traits(web(), "web").may_abort_requests
 
 
-def test_rules_say_whether_the_backend_is_in_maintenance():
-    assert read_rules(web("http-request return status 503"), {"web": False})["web"].is_in_maintenance
-    assert not read_rules(web(), {"web": False})["web"].is_in_maintenance
-
-
 def test_backend_that_is_not_configured_yet_keeps_its_eject_setting():
-    assert read_rules(web(), {"api": True})["api"].may_eject
+    assert read_rules(web(), {"api": Eject.FAILING})["api"].eject is Eject.FAILING
 
 
 def test_streams_may_be_closed_with_a_template_that_has_no_tunnel_timeout():
     config = web("mode http", "option srvtcpka", "srvtcpka-idle 1s", "srvtcpka-intvl 1s", "srvtcpka-cnt 19")
-    assert read_rules(config, {"web": False})["web"].may_close_streams
+    assert read_rules(config, {"web": Eject.NEVER})["web"].may_close_streams

@@ -6,7 +6,7 @@ from lb.haproxy.backend.cookies.page import SERVER_RULE
 from lb.haproxy.backend.old_worker_routing import use_server_rule
 from lb.haproxy.backend.traits import read_rules
 from lb.haproxy.config.parsed_config import parse_config
-from lb.policy.traffic.inputs import Affinity, BackendRules
+from lb.policy.traffic.inputs import Affinity, BackendRules, Eject
 
 HASHES = ("source", "uri whole", "url_param id", "hdr(host)", "hash path", "rdp-cookie")
 SESSIONS = ("cookie S insert", "stick on src", "stick match src", "use-server a if { path /admin }")
@@ -16,7 +16,6 @@ NEITHER = (
     "balance random(3)",
     "stick-table type ip size 1k",
     use_server_rule("web"),
-    "use-server %[var(proc.lb_use_web)] if { var(proc.lb_use_web) -m found }",  # up to 0.9.0
 )
 
 
@@ -31,10 +30,9 @@ NEITHER = (
 )
 def test_ejection_needs_the_setting(layout, line, affinity):
     config = parse_config(layout.format(line).encode())
-    on, off = (read_rules(config, {"web": setting})["web"] for setting in (True, False))
-    assert on.affinity is off.affinity is affinity
-    assert on.may_eject
-    assert not off.may_eject
+    for eject in Eject:
+        rules = read_rules(config, {"web": eject})["web"]
+        assert (rules.eject, rules.affinity) == (eject, affinity)
 
 
 @pytest.mark.parametrize(
@@ -49,13 +47,13 @@ def test_ejection_needs_the_setting(layout, line, affinity):
 )
 def test_a_rule_that_tests_a_backends_state_is_the_operators_fallback(rule, backends):
     config = parse_config(f"listen own\n    {rule}\n".encode())
-    rules = read_rules(config, dict.fromkeys(("own", "web", "api"), False))
+    rules = read_rules(config, dict.fromkeys(("own", "web", "api"), Eject.NEVER))
     assert {name for name, each in rules.items() if each.has_own_fallback} == backends
 
 
 @pytest.mark.parametrize("config", [None, parse_config(b"")])
 def test_backend_that_is_not_configured_yet_has_the_default_rules(config):
-    assert read_rules(config, {"web": False}) == {"web": BackendRules()}
+    assert read_rules(config, {"web": Eject.NEVER}) == {"web": BackendRules()}
 
 
 @pytest.mark.parametrize(
@@ -67,10 +65,15 @@ def test_backend_that_is_not_configured_yet_has_the_default_rules(config):
     ],
 )
 def test_rules_have_the_connect_timeout(text, seconds):
-    assert read_rules(parse_config(text.encode()), {"web": False})["web"].connect_timeout == seconds
+    assert read_rules(parse_config(text.encode()), {"web": Eject.NEVER})["web"].connect_timeout == seconds
 
 
 @pytest.mark.parametrize("line", [SERVER_RULE, "balance roundrobin"])
 def test_rules_say_whether_requests_follow_a_page_cookie(line):
-    rules = read_rules(parse_config(f"backend web\n {line}\n".encode()), {"web": False})["web"]
+    rules = read_rules(parse_config(f"backend web\n {line}\n".encode()), {"web": Eject.NEVER})["web"]
     assert (rules.has_page_cookie, rules.affinity) == (line == SERVER_RULE, Affinity.NONE)
+
+
+def test_rules_have_the_health_check_interval():
+    config = parse_config(b"backend web\n default-server inter 1m\n server a 10.0.0.1:80 check\n")
+    assert read_rules(config, {"web": Eject.NEVER})["web"].check_interval == 60

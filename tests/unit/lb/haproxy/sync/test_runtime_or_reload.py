@@ -268,3 +268,12 @@ def test_new_servers_wait_for_the_reload_only_if_they_replace_own_lines(before, 
 def test_first_server_must_pass_a_check_only_if_requests_can_wait(rule, starts_down):
     change = find_change(file(more=rule), file("a 10.0.0.1:80 check", more=rule))
     assert ("health down" in ";".join(commands(change, serving=()))) is starts_down
+
+
+def test_new_servers_do_not_wait_for_a_reload_that_fails():
+    with_own_line = ORDINARY.replace("    balance", "    server own 10.0.9.9:80\n    balance")
+    wanted, running = (
+        parse_config(text.encode()) for text in (rendered(ORDINARY, "a"), rendered(with_own_line))
+    )
+    config = runtime_or_reload.with_servers_of(wanted, running, can_reload=False)
+    assert {name.server for name in config.servers} == {"own", "a"}

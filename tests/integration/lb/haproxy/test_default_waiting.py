@@ -1,0 +1,137 @@
+"""Without `wait_for_server`, requests wait through a short outage, and fail at once in a long outage."""
+
+import socket
+
+import pytest
+from msgspec.structs import replace
+
+from lb.haproxy.config.parser import WAIT_NAME
+from lb.haproxy.process.master_process import version_of
+from lb.policy.plan import DEFAULT_WAIT
+from tests.integration.lb.haproxy.waiting_site import WaitingSite
+from tests.support.waiting import TIMEOUT, eventually
+
+pytestmark = pytest.mark.haproxy
+
+WINDOW = f"OUTAGE_POLL_MS = {DEFAULT_WAIT * 1000},"
+PAUSE = "core.msleep(OUTAGE_POLL_MS)"
+POLLED = "the script has polled all backends"
+
+
+@pytest.fixture(params=["generated", "released template"])
+def site(request, tmp_path_factory):
+    with WaitingSite(tmp_path_factory.mktemp("w"), request.param) as site:
+        yield site
+
+
+def start(site, *, outage_ms=None, **arguments):
+    """Start `site` without the setting. `outage_ms` is the time after which an outage counts as long."""
+    assert WINDOW in site.script
+    if outage_ms is not None:
+        site.script = site.script.replace(WINDOW, f"OUTAGE_POLL_MS = {outage_ms},")
+    # Requests wait only once the script has seen a usable server.
+    site.script = site.script.replace(PAUSE, f'core.Warning("{POLLED}") {PAUSE}')
+    site.start(wait="", **arguments)
+    eventually(lambda: POLLED in site.log.read_text(), what=site.log.read_text)
+
+
+def expect_down(site):
+    eventually(lambda: site.row("BACKEND")["status"] == "DOWN", what=site.log.read_text)
+
+
+@pytest.mark.parametrize("is_noticed", [True, False])
+def test_post_outlasts_a_restart_and_runs_once(site, is_noticed):
+    start(site)
+    site.crash(is_noticed=is_noticed)
+    pending = site.send("POST", "/order", b"1")
+    eventually(lambda: site.row("FRONTEND", WAIT_NAME)["scur"] != "0")
+    site.applications["a"].start()
+    assert pending.result().status == 200
+    assert site.applications["a"].paths == ["/order"]
+
+
+@pytest.mark.parametrize("site", ["generated"], indirect=True)
+def test_request_waits_in_a_site_with_many_backends(site):
+    """Each backend adds rules to the listener, and HAProxy 3.2 or later pauses after 50 rules."""
+    backends = ("web", *(f"web{number}" for number in range(30)))
+    site.files.plan_config = replace(site.files.plan_config, backends=backends)
+    start(site)
+    assert site.after_waiting(site.send).status == 200
+
+
+@pytest.mark.parametrize("site", ["generated"], indirect=True)
+def test_request_does_not_wait_if_other_clients_need_the_remaining_connections(site):
+    start(site, outage_ms=TIMEOUT * 2000, global_lines=("maxconn 40",))
+    for _ in range(30):
+        site.connect()
+    eventually(lambda: "CurrConns: 30\n" in site.ask("show info"))
+    site.crash()
+    assert site.send().result().status == 503
+    assert site.row(WAIT_NAME)["stot"] == "0"
+
+
+def test_long_outage_ends_the_waits_and_shows_the_backend_as_down(site):
+    start(site, outage_ms=1000)
+    site.crash()
+    assert site.send().result().status == 503
+    expect_down(site)
+    arrivals = site.row(WAIT_NAME)["stot"]
+    assert site.send().result().status == 503
+    assert site.row(WAIT_NAME)["stot"] == arrivals
+
+
+def test_backend_that_has_never_had_a_server_does_not_wait(site):
+    start(site, servers=())
+    expect_down(site)
+    assert site.send().result().status == 503
+
+
+def test_reload_does_not_restart_the_wait_but_a_recovery_does(site):
+    start(site, servers=())
+    site.reload()
+    expect_down(site)
+    application = site.add_application("a")
+    site.ask(f"add server web/a {site.address[0]}:{application.port} check inter 100ms rise 1")
+    site.ask("enable health web/a; enable server web/a")
+    eventually(lambda: site.row(WAIT_NAME)["status"] != "MAINT")
+    assert site.after_waiting(site.send).status == 200
+
+
+def test_old_worker_keeps_its_way_to_the_new_worker(site):
+    start(site, outage_ms=1000)
+    client = site.connect()
+    client.sendall(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+    assert client.recv(65536).startswith(b"HTTP/1.1 200")
+    site.reload(["b"])
+    site.applications["a"].stop()
+    client.sendall(b"GET /later HTTP/1.1\r\nHost: a\r\n\r\n")
+    assert client.recv(65536).startswith(b"HTTP/1.1 200")
+    assert site.applications["b"].paths == ["/later"]
+
+
+def test_half_closing_client_is_served(site):
+    start(site)
+    if version_of("haproxy") >= (3, 3):
+        pytest.skip("from HAProxy 3.3, abortonclose is HAProxy's own default")
+    for _ in range(20):
+        client = site.connect()
+        client.sendall(b"GET / HTTP/1.0\r\n\r\n")
+        client.shutdown(socket.SHUT_WR)
+        assert client.recv(65536).split()[1] == b"200"
+
+
+def test_setting_outlasts_the_default_of_a_long_outage(site):
+    site.script = site.script.replace(WINDOW, "OUTAGE_POLL_MS = 0,")
+    site.start(servers=())
+    pending = site.send()
+    site.expect_waiting(1)
+    site.reload(["a"])
+    assert pending.result().status == 200
+
+
+@pytest.mark.parametrize("site", ["generated"], indirect=True)
+def test_haproxy_closes_an_idle_connection_to_a_server_first(site):
+    """An application that closed the connection first could lose a POST that is already under way."""
+    start(site)
+    header, row = site.ask("show servers conn web").splitlines()[:2]
+    assert dict(zip(header.split()[1:], row.split(), strict=False))["purge_delay"] == "100"

@@ -1,0 +1,129 @@
+"""With default settings, only a server that serves nothing is ejected, and healthy sites lose nothing."""
+
+from math import inf
+
+import pytest
+
+from benchmarks.overload.scenario import Balance, Fault, Host, Scenario
+from benchmarks.overload.world import MAX_LOSS, World
+from gossip.drain.thresholds import SILENCE_TIME
+from lb.policy.traffic.ejection import BACKOFF
+from lb.policy.traffic.inputs import Affinity, BackendRules, Eject
+from lb.policy.traffic.report import Kept
+from lb.policy.traffic.states import State, Trigger
+from tests.unit.lb.policy.judged_site import Site, fall_behind
+
+
+def default_site(affinity=Affinity.NONE, rate=30):
+    site = Site(3, rate=rate)
+    site.rules = {"web": BackendRules(eject=Eject.DEAD, affinity=affinity)}
+    site.run(5)
+    return site
+
+
+def three_hosts(first, load, seconds=90, **options):
+    return Scenario(hosts=(first, Host(), Host()), loads=((seconds, load),), **options)
+
+
+def ejections(scenario):
+    events = World(scenario, eject=Eject.DEAD).run().events
+    return [event for _, event in events if event.after is State.EJECTED]
+
+
+@pytest.mark.parametrize("fault", [Fault.ERRORS, Fault.LATE_ERRORS, Fault.HANGS])
+@pytest.mark.parametrize("load", [0.15, 0.4])
+def test_a_dead_server_fails_under_three_percent_after_15_seconds(fault, load):
+    world = World(three_hosts(Host(fault=fault, begins=5), load), eject=Eject.DEAD).run()
+    assert world.failed(since=5 + 15) < 3
+
+
+def test_a_dead_server_is_ejected_only_after_some_seconds_and_returns_after_its_repair():
+    site = default_site()
+    site.errors = {"a": 1}
+    assert site.run(SILENCE_TIME - 1) == ""
+    assert site.run(2) == "a"
+    site.errors = {}
+    assert site.run(BACKOFF.initial) == ""
+
+
+@pytest.mark.parametrize("share", [0.4, 0.7])
+def test_a_server_that_serves_some_requests_stays(share):
+    site = default_site()
+    site.errors = {"a": share}
+    site.run(120)
+    assert (site.changes, site.kept) == ([], {"a": Kept.PARTIAL})
+
+
+def test_a_server_that_the_default_will_eject_is_not_called_partial():
+    site = default_site()
+    site.errors = {"a": 1}
+    site.run(SILENCE_TIME - 1)
+    assert site.kept == {"a": Kept.CONFIRMING}
+
+
+def test_a_slow_server_stays():
+    site = default_site()
+    fall_behind(site, 20)
+    assert (site.changes, site.kept) == ([], {"a": Kept.PARTIAL})
+
+
+@pytest.mark.parametrize(("affinity", "ejected"), [(Affinity.SESSION, "a"), (Affinity.HASH, "")])
+def test_an_ejection_never_moves_the_clients_of_other_servers(affinity, ejected):
+    site = default_site(affinity)
+    site.errors = {"a": 1}
+    assert site.run(SILENCE_TIME + 2) == ejected
+    assert site.kept == ({} if ejected else {"a": Kept.AFFINITY})
+
+
+@pytest.mark.parametrize("balance", Balance)
+@pytest.mark.parametrize("share", [1, 0.5], ids=["the only client", "a crawler"])
+def test_one_client_that_gets_errors_on_a_quiet_site_ejects_no_server(balance, share):
+    assert ejections(three_hosts(Host(), 0.03, seconds=300, balance=balance, bad_client=share)) == []
+
+
+@pytest.mark.parametrize("fault", [{"errors": 1}, {"latency": inf}], ids=["errors", "hangs"])
+@pytest.mark.parametrize("seconds_apart", [0, 2, 7])
+def test_no_server_stays_ejected_in_a_database_outage(fault, seconds_apart):
+    site = default_site()
+    [(kind, value)] = fault.items()
+    for name in "abc":
+        getattr(site, kind)[name] = value
+        site.run(seconds_apart)
+    assert site.run(5) == ""
+    assert bool(site.changes) is (seconds_apart > SILENCE_TIME)
+    assert site.run(60) == ""
+
+
+@pytest.mark.parametrize("seconds_apart", [0, 2, 7])
+def test_servers_that_recover_one_by_one_fail_no_more_requests_and_all_return(seconds_apart):
+    judged, plain = default_site(), default_site()
+    plain.rules = {"web": BackendRules()}
+    for site in judged, plain:
+        site.errors = dict.fromkeys("abc", 1)
+        site.run(30)
+        for name in "abc":
+            del site.errors[name]
+            site.run(seconds_apart)
+        assert site.run(BACKOFF.initial) == ""
+    assert judged.failed <= plain.failed
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        pytest.param(three_hosts(Host(), 1.3), id="overload"),
+        pytest.param(three_hosts(Host(max_queue=8), 1.3), id="one server sheds load"),
+        pytest.param(three_hosts(Host(workers=1), 0.9), id="the smallest server is overloaded"),
+        pytest.param(three_hosts(Host(), 0.3, long_polls=0.9), id="long polls"),
+        pytest.param(three_hosts(Host(), 0.1, long_polls=0.9, balance=Balance.COOKIE), id="sticky polls"),
+    ],
+)
+def test_no_server_is_ejected_with(scenario):
+    assert ejections(scenario) == []
+
+
+def test_peers_that_cannot_carry_the_load_get_a_dead_server_back():
+    scenario = three_hosts(Host(fault=Fault.ERRORS), 0.9)
+    judged, plain = (World(scenario, eject=eject).run() for eject in (Eject.DEAD, Eject.NEVER))
+    assert Trigger.OVERLOAD in [event.change for _, event in judged.events]
+    assert judged.failed() < plain.failed() + MAX_LOSS
