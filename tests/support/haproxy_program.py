@@ -2,8 +2,11 @@
 
 import subprocess
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
+
+from lb.haproxy.api.blocking_socket import send_command
+from tests.support.waiting import TIMEOUT
 
 
 def command_line(*configs: Path, master_socket: Path | str = "", options: Sequence[str] = ()) -> list[str]:
@@ -20,6 +23,13 @@ def running(command: Sequence[str], **popen_options: object) -> Iterator[subproc
             yield process
         finally:
             process.kill()  # a starting master would miss SIGTERM, and a worker exits with its master
+
+
+def has_started(admin_socket: Path) -> bool:
+    """Return whether all listeners are open. HAProxy binds them in turn, so one open port proves nothing."""
+    with suppress(OSError):
+        return bool(send_command(admin_socket, "show info", TIMEOUT))
+    return False
 
 
 def check(*configs: Path, options: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:

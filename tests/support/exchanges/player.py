@@ -6,7 +6,7 @@ import socket
 import subprocess
 import time
 from collections import Counter
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -20,7 +20,7 @@ from tests.support import haproxy_program
 from tests.support.exchanges.peers import Http1, Http2
 from tests.support.exchanges.table import COLUMNS, ROWS, SCRIPTS, SETUPS, Exchange, names_in, path_of
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
-from tests.support.waiting import TIMEOUT, accepts_connections, eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 HALF = b"half a body"
 LENGTH = ("content-length", str(2 * len(HALF)))
@@ -56,13 +56,7 @@ class Proxy(ExitStack):
         (site.directory / COPY_NAME).write_bytes(SCRIPT.read_bytes())
         command = haproxy_program.command_line(site.config, options=["-q"])
         self.enter_context(haproxy_program.running(command, stdout=subprocess.DEVNULL))
-        eventually(lambda: accepts_connections(HOST, site.port))
-        eventually(self._responds)  # the admin socket opens after the port
-
-    def _responds(self):
-        with suppress(OSError):
-            return self.command("show info")
-        return ""
+        eventually(lambda: haproxy_program.has_started(site.sockets.admin))
 
     def command(self, line):
         with socket.socket(socket.AF_UNIX) as admin, admin.makefile() as response:

@@ -85,6 +85,7 @@ class ConfiguredSite(ExitStack):
         config.target.write_bytes(b"global\n    nbthread 1\n" + with_installed_script(content))
         output = self.enter_context(self.log.open("w"))
         self.run(haproxy_program.command_line(config.target), self.port, stdout=output, stderr=output)
+        eventually(lambda: haproxy_program.has_started(folder / "a"), what=self.log.read_text)
         warnings = [line for line in self.log.read_text().splitlines() if "parsing [" in line]
         assert not warnings
 

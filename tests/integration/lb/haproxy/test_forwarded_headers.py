@@ -16,7 +16,7 @@ from tests.integration.lb.haproxy.configured_site import ConfiguredSite
 from tests.support import http_client
 from tests.support.real_haproxy import HOST
 from tests.support.rendering import RELEASED_TEMPLATE
-from tests.support.waiting import TIMEOUT, eventually
+from tests.support.waiting import TIMEOUT
 
 pytestmark = pytest.mark.haproxy
 
@@ -166,7 +166,6 @@ def test_template_that_replaces_the_source_still_trusts_its_private_proxy(site):
 def test_proxy_on_a_unix_socket_is_trusted_without_https(site):
     path = site.directory / "http"
     site.serve("", default_template().replace(ABOVE_RULES, f"    bind {path}\n{ABOVE_RULES}"))
-    eventually(path.exists)  # HAProxy binds this socket after the port that `serve` waits for
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(TIMEOUT)
         connection.connect(str(path))
