@@ -207,7 +207,7 @@ def test_documented_drop_in_group_and_token_work(site: Site) -> None:
     groups = web.sh(f"grep ^Groups /proc/{web.pid('gossip-agent')}/status").split()
     assert web.sh("getent group docker").split(":")[2] in groups
     assert "permission denied" in web.attempt(f"{AS_WWW_DATA} gossip event restart")[1]
-    web.sh("useradd deploy")
+    web.sh("useradd deploy; systemctl start nginx")  # undrain waits for the application
     web.sh(documented("security.md", "Let a user deploy"))
     for command in ("event restart", "drain", "undrain", "deploy -- true"):
         web.sh(f"runuser -u deploy -- gossip {command}")
