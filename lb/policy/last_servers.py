@@ -1,37 +1,32 @@
 """Keeps a backend serving when too many of its servers should be drained. This module does no I/O.
 
-A server is *serving* if it is in rotation and presumably responds. It is *known to serve* once HAProxy has
-checked it too. If fewer than `min_servers` servers of a backend are serving, the backend has a *shortfall*.
-Some servers then stay in rotation although there is a reason to drain them. These are the backend's *last
-servers*. `keep_last` chooses them in four steps:
+A backend needs `min_servers` servers that serve. The number that it lacks is its *shortfall*. To cover a
+shortfall, some servers stay in rotation although they should be drained. These are its *last servers*.
 
-1. Take the servers that have a reason to be drained, and are *usable*: they would get requests, and their
-   address still belongs to their application.
-2. Sort them, the safest first (`lb.policy.last_server_rank`).
-3. Keep the first ones, until the shortfall is covered. Skip a server if:
-   - a deploy is changing it, or has failed on it;
-   - the backend's requests can wait, and waiting is safer than the server;
-   - it is about to stop, and a server in rotation only awaits its first health check.
-4. If the backend's other servers are all down, also keep its *fallbacks*. These are servers whose deploy has
-   failed only a health check. The release may be sound: the database may be down, or the server may be a
-   replica. HAProxy's health checks then decide which fallbacks get requests.
+For example, a backend needs one server, and has web-1 and web-2. An operator drains web-1, and then web-2
+begins to leave. Both should be drained, so the shortfall is 1. web-1 becomes the last server, because it will
+keep running.
 
-A *static server* is one that the operator has written into haproxy.cfg. Each static server lets a deploy or
-``gossip drain`` take one more server out in step 3. A backend with a static server needs no step 4.
+`keep_last` chooses among the servers that should be drained, in four steps:
+
+1. Sort those that could take requests, the safest first (`lb.policy.last_server_rank`).
+2. Skip those for which there is a better choice, such as letting the requests wait.
+3. Keep the first ones, until the shortfall is covered.
+4. If all servers in rotation are down, add the servers of failed deploys (`lb.policy.fallbacks`).
 
 During a shortfall, `lb.policy.server_set` also keeps the servers of members that have left in haproxy.cfg,
 for as long as they respond, so that they can be chosen here.
 """
 
 from collections.abc import Collection, Iterable, Sequence
-from itertools import islice
 
 from gossip.serf.members import MemberStatus
+from lb.policy.fallbacks import choose_fallbacks, has_serving_fallback, is_known_to_serve, needs_fallbacks
 from lb.policy.health import Health
 from lb.policy.inputs import PolicyInputs
 from lb.policy.last_server_rank import is_about_to_stop, rank
 from lb.policy.plan import DEFAULT_WAIT, ServerKey
-from lb.policy.rotation import Cause, exclusions_of
+from lb.policy.rotation import Cause
 from lb.policy.rules import drain_reason, is_abandoned, is_serving
 from lb.policy.tracked_server import TrackedServer
 
@@ -46,13 +41,15 @@ An open stream can prolong that drain, and the restart needs the rest of the wai
 
 def shortfall_of(servers: Collection[TrackedServer], inputs: PolicyInputs, minimum: int, now: float) -> int:
     """Return how many serving servers a backend lacks. A server that should be drained does not count."""
-    has_serving_fallback = any(
-        s.is_fallback and _is_known_to_serve(s, inputs, now) for s in servers if s.holds
-    )
     # A fallback serves because the others were down. Only a check result shows that they have recovered.
-    serves = _is_known_to_serve if has_serving_fallback else is_serving
-    serving = (s for s in servers if drain_reason(s, inputs) is None and serves(s, inputs, now))
-    return minimum - len(list(islice(serving, minimum)))
+    serves = is_known_to_serve if has_serving_fallback(servers, inputs, now) else is_serving
+    shortfall = minimum
+    for server in servers:
+        if not shortfall:
+            break
+        if drain_reason(server, inputs) is None and serves(server, inputs, now):
+            shortfall -= 1
+    return shortfall
 
 
 def keep_last(
@@ -61,58 +58,65 @@ def keep_last(
     """Return the last servers of a backend. `servers` are all of its configured servers."""
     if not shortfall:
         return set()
-    reasons = {server: reason for server in servers if (reason := drain_reason(server, inputs)) is not None}
 
-    # Steps 1 and 2
-    usable = [server for server in reasons if _is_usable(server, inputs)]
-    if not usable:
+    # Step 1
+    usable = [server for server in servers if _is_usable(server, inputs)]
+    to_drain = [server for server in usable if drain_reason(server, inputs) is not None]
+    if not to_drain:
         return set()
-    ranked = sorted(usable, key=lambda server: rank(server, reasons[server], inputs, now))
+    to_drain.sort(key=lambda server: rank(server, inputs, now))
 
-    # Step 3
-    candidates = [server for server in ranked if _may_be_last(server, inputs, now)]
+    # Step 2
+    candidates = [server for server in to_drain if _may_be_last(server, inputs, now)]
     if _waits_for_deploy(servers, inputs, now):
         candidates = []
     if _has_unchecked_server(servers, inputs):
-        candidates = [server for server in candidates if not is_about_to_stop(server, reasons[server], now)]
-    static_servers = inputs.static_servers.get(ranked[0].backend, 0)
+        candidates = [server for server in candidates if not is_about_to_stop(server, inputs, now)]
+
+    # Step 3. Static servers are those that the operator has written into haproxy.cfg.
+    backend = to_drain[0].backend
+    static_servers = inputs.static_servers.get(backend, 0)
     last = _cover_shortfall(candidates, shortfall, static_servers)
 
-    # Step 4
-    fallbacks = [server for server in ranked if server.is_fallback]
+    # Step 4. A backend with a static server needs no fallbacks.
+    fallbacks = [server for server in to_drain if server.is_fallback]
     if fallbacks and not static_servers:
-        in_rotation = [server for server in servers if server not in reasons] + last
-        if _needs_fallbacks(in_rotation, fallbacks, inputs, now):
-            last += _choose_fallbacks(fallbacks, inputs, now)
+        in_rotation = [server for server in usable if drain_reason(server, inputs) is None] + last
+        if needs_fallbacks(in_rotation, fallbacks, inputs, now):
+            last += choose_fallbacks(fallbacks, inputs, now)
     return {server.key for server in last}
 
 
 def _is_usable(server: TrackedServer, inputs: PolicyInputs) -> bool:
     """Return whether `server` would get requests if it were not drained, and may be trusted with them."""
     if is_abandoned(server, inputs) or inputs.reported.applies(Cause.UNVERIFIED, server.key):
-        return False
+        return False  # another application may have its address
     return server.has_weight and inputs.health(server.key) is not Health.EXCLUDED
 
 
 def _may_be_last(server: TrackedServer, inputs: PolicyInputs, now: float) -> bool:
-    if server.hold is not None and server.hold.forbids_traffic:  # a deploy is changing it, or has failed
-        return False
+    if server.hold is not None and server.hold.forbids_traffic:
+        return False  # a deploy is changing the server, or has failed on it
     return not _is_worse_than_waiting(server, inputs, now)
 
 
 def _is_worse_than_waiting(server: TrackedServer, inputs: PolicyInputs, now: float) -> bool:
-    """Return whether the requests of the backend can wait, and should do so instead of going to `server`."""
+    """Return whether requests should wait in HAProxy for another server, instead of going to `server`."""
+    is_leaving = server.member_status is MemberStatus.LEAVING
+
+    # The default wait is only for an application that is known to stop with its agent.
     if server.is_supervised and server.backend in inputs.waiting_by_default:
-        is_stopping = server.is_gone or server.member_status is MemberStatus.LEAVING
+        is_stopping = is_leaving or server.is_gone
         return is_stopping and now < server.changed_at + MAX_DEFAULT_DRAIN_TIME
-    wait = inputs.waits.get(server.backend, 0.0)
-    if not wait:
+
+    configured_wait = inputs.waits.get(server.backend, 0.0)
+    if not configured_wait:
         return False
     if server.is_gone:
         # Wait first. If the server still runs afterwards, only its agent has stopped, so use the server.
-        usable_from = server.changed_at + min(wait / 2, MAX_HANDOVER_TIME)
-        return now < usable_from
-    return server.member_status is MemberStatus.LEAVING
+        handover_time = min(configured_wait / 2, MAX_HANDOVER_TIME)
+        return now < server.changed_at + handover_time
+    return is_leaving
 
 
 def _waits_for_deploy(servers: Collection[TrackedServer], inputs: PolicyInputs, now: float) -> bool:
@@ -120,11 +124,14 @@ def _waits_for_deploy(servers: Collection[TrackedServer], inputs: PolicyInputs, 
 
     The deploy may take longer than requests can wait. So the host serves again after half of that time.
     """
-    if len({server.member for server in servers}) != 1:
+    hosts = {server.member for server in servers}
+    if len(hosts) != 1:
         return False
     if any(drain_reason(server, inputs) is not Cause.DEPLOY for server in servers):
         return False
-    return all(now < server.changed_at + inputs.waits.get(server.backend, 0.0) / 2 for server in servers)
+    first_drained = min(servers, key=lambda server: server.changed_at)
+    configured_wait = inputs.waits.get(first_drained.backend, 0.0)
+    return now < first_drained.changed_at + configured_wait / 2
 
 
 def _has_unchecked_server(servers: Iterable[TrackedServer], inputs: PolicyInputs) -> bool:
@@ -133,55 +140,23 @@ def _has_unchecked_server(servers: Iterable[TrackedServer], inputs: PolicyInputs
     Such a server does not count as serving yet. But it does get requests, and it is a better choice than a
     server that is about to stop.
     """
-    wanted = (s for s in servers if s.is_staying and s.has_weight and drain_reason(s, inputs) is None)
-    return any(inputs.healths.get(server.key) is Health.UNKNOWN for server in wanted)
+    for server in servers:
+        is_in_rotation = server.is_staying and server.has_weight and drain_reason(server, inputs) is None
+        if is_in_rotation and inputs.healths.get(server.key) is Health.UNKNOWN:
+            return True
+    return False
 
 
 def _cover_shortfall(
     candidates: Sequence[TrackedServer], shortfall: int, static_servers: int
 ) -> list[TrackedServer]:
-    """Return the first `shortfall` candidates, but let static servers replace those that a hold drains.
+    """Return the first `shortfall` candidates, except those that a static server replaces.
 
-    With a shortfall of two and one static server, the first candidate is kept. The second is kept only if it
-    has no hold, because static servers make a deploy possible but replace no server with another cause.
+    Each static server lets a deploy or ``gossip drain`` take one more server out of rotation. It replaces no
+    server with another cause. With a shortfall of two and one static server, the first candidate is kept, and
+    the second is kept unless a deploy or ``gossip drain`` holds it.
     """
-    needed_despite_static = max(shortfall - static_servers, 0)
-    needed = candidates[:needed_despite_static]
-    replaceable = candidates[needed_despite_static:shortfall]
-    return [*needed, *(server for server in replaceable if server.hold is None)]
-
-
-def _needs_fallbacks(
-    in_rotation: Iterable[TrackedServer], fallbacks: Iterable[TrackedServer], inputs: PolicyInputs, now: float
-) -> bool:
-    """Return whether the servers `in_rotation` cannot do without the `fallbacks`.
-
-    Fallbacks begin to serve once all other servers are down. They stop once another server is known to serve.
-    """
-    if any(_is_known_to_serve(server, inputs, now) for server in fallbacks):
-        return not any(_is_known_to_serve(server, inputs, now) for server in in_rotation)
-    return all(inputs.health(server.key).is_down for server in in_rotation if _is_usable(server, inputs))
-
-
-def _choose_fallbacks(
-    ranked: Iterable[TrackedServer], inputs: PolicyInputs, now: float
-) -> list[TrackedServer]:
-    """Return the fallbacks to put into rotation.
-
-    Of those that also have another cause to be drained, only the safest is used, and only if no other serves.
-    """
-    chosen, with_other_cause = [], []
-    for server in ranked:
-        causes = {each.cause for each in exclusions_of(server, inputs.reported)}
-        if causes == {Cause.FAILED_DEPLOY}:
-            chosen.append(server)
-        else:
-            with_other_cause.append(server)
-    if any(_is_known_to_serve(server, inputs, now) for server in chosen):
-        return chosen
-    return chosen + with_other_cause[:1]
-
-
-def _is_known_to_serve(server: TrackedServer, inputs: PolicyInputs, now: float) -> bool:
-    """Return whether `server` is serving, and is not merely presumed to be after a reload."""
-    return inputs.health(server.key) is not Health.UNKNOWN and is_serving(server, inputs, now)
+    needed = max(shortfall - static_servers, 0)
+    replaceable = candidates[needed:shortfall]
+    not_replaced = [server for server in replaceable if server.hold is None]
+    return [*candidates[:needed], *not_replaced]

@@ -162,7 +162,7 @@ def test_a_fix_for_a_site_that_is_down_is_tried_on_one_host_and_then_runs_on_all
 
 
 def test_recovery_invariant_fails_without_fallbacks(monkeypatch):
-    monkeypatch.setattr(last_servers, "_needs_fallbacks", lambda *_: False)
+    monkeypatch.setattr(last_servers, "needs_fallbacks", lambda *_: False)
     assert play(last_host_fails_in_outage())[0].rule == RECOVERS
 
 
