@@ -11,7 +11,6 @@ A deploy without a name removes that tag, because the service may then run anyth
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from typing import NamedTuple, Protocol
 
 from gossip.drain.holds import RELEASE_SEPARATOR, Hold, Phase, Target, holds_in
 from gossip.errors import ConfigError
@@ -50,26 +49,13 @@ def releases_in(tags: Mapping[str, str]) -> dict[str, str]:
     return {service: name for service, name in names.items() if _NAME.fullmatch(name)}
 
 
-class DeployState(Protocol):
-    """What deploys have left on one member."""
-
-    @property
-    def holds(self) -> Iterable[Hold]:
-        """The member's deploys and drains."""
-
-    @property
-    def releases(self) -> Mapping[str, str]:
-        """The member's releases, as `releases_in` returns them."""
-
-
-class _ParsedTags(NamedTuple):
-    holds: Iterable[Hold]
-    releases: Mapping[str, str]
+DeployState = tuple[Iterable[Hold], Mapping[str, str]]
+"""What deploys have left on one member: its holds, and its releases as `releases_in` returns them."""
 
 
 def deploy_state(tags: Mapping[str, str]) -> DeployState:
     """Return the holds and the releases in a member's `tags`."""
-    return _ParsedTags(holds_in(tags), releases_in(tags))
+    return holds_in(tags), releases_in(tags)
 
 
 def rollback_release(failed: Hold, members: Iterable[DeployState]) -> str:
@@ -79,9 +65,9 @@ def rollback_release(failed: Hold, members: Iterable[DeployState]) -> str:
     """
     services = {target.service for target in failed.targets}
     counts: Counter[str] = Counter()
-    for member in members:
-        if all(hold.phase is not Phase.FAILED for hold in member.holds):
-            counts.update({name for service, name in member.releases.items() if service in services})
+    for holds, releases in members:
+        if all(hold.phase is not Phase.FAILED for hold in holds):
+            counts.update({name for service, name in releases.items() if service in services})
     del counts[failed.release]
     return min(counts, key=lambda name: (-counts[name], name), default="")
 
