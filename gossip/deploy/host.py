@@ -110,46 +110,36 @@ class DeployHost(Protocol):
 
     def now(self) -> float:
         """Return the monotonic time."""
-        ...
 
     def wall_time(self) -> float:
         """Return the time since 1970."""
-        ...
 
     def random(self) -> float:
         """Return a random number from 0 to 1."""
-        ...
 
     def log(self, text: str) -> None:
         """Show the operator one line."""
-        ...
 
     def note_wait(self, text: str) -> None:
         """Take the line that says what the command waits for, and show it whenever the output has paused."""
-        ...
 
     def warn(self, warning: DeployWarning) -> None:
         """Show the operator a warning."""
-        ...
 
     async def sleep(self, seconds: float) -> None:
         """Wait."""
-        ...
 
     async def view(self) -> ClusterView:
         """Return the members, after one attempt to reconnect if necessary. Raises `AgentLostError`."""
-        ...
 
     async def recently_gone(self, seconds: float) -> Collection[str]:
         """Return the load balancers that left or failed in the last `seconds`, if the agent knows that."""
-        ...
 
     async def change_tags(self, tags: Mapping[str, str], delete: Sequence[str], *, wait: bool) -> None:
         """Change the agent's tags in one step. If `wait`, return only once the change is gossiped.
 
         Raises `AgentLostError`.
         """
-        ...
 
     async def query(
         self, name: str, payload: bytes, members: Collection[str], seconds: float
@@ -158,30 +148,23 @@ class DeployHost(Protocol):
 
         Raises `AgentLostError`.
         """
-        ...
 
     async def probe(
         self, endpoint: Endpoint, check: str, headers: Headers, wait: float, scope: CheckScope, skips: Skips
     ) -> ProbeResult:
         """Request the path or URL `check` and allow it `wait` seconds. If `check` is "", only connect."""
-        ...
 
     def listener(self, endpoint: Endpoint) -> object:
         """Return a value that changes when another socket listens at `endpoint`. Empty if none is seen."""
-        ...
 
     def is_output_closed(self) -> bool:
         """Return whether this process's output has lost its reader, as when an ssh connection has closed."""
-        ...
 
     def start_command(self) -> str:
         """Start the deploy's command. Return why that has failed, or ""."""
-        ...
 
     async def wait_for_command(self, seconds: float) -> int | None:
         """Return the command's exit code, or None if it is still running after `seconds`."""
-        ...
 
     def poll_leftover_processes(self) -> bool:
         """Return whether the command has exited and left processes behind in its process group."""
-        ...

@@ -41,11 +41,9 @@ class Challenges(Protocol):
 
     async def require_ready(self) -> None:
         """Wait until this load balancer can answer challenges."""
-        ...
 
     async def publish(self, key_authorization: str) -> None:
         """Make all load balancers answer the challenge."""
-        ...
 
 
 class _Blocked(NamedTuple):
