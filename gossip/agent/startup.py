@@ -4,7 +4,7 @@ If any step fails, the sockets that are already open are closed again.
 """
 
 from collections.abc import Mapping
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from random import Random
 from time import time
@@ -28,11 +28,11 @@ from gossip.agent.node.transport import Transport, open_transport
 from gossip.agent.state.holds_file import holds_path, restore_tags
 from gossip.agent.state.key_store import KeyStore
 from gossip.agent.unchecked import with_own_container
-from gossip.errors import ConfigError, GossipError, LocalProtocolError, StartError
+from gossip.errors import ConfigError, GossipError, StartError
 from gossip.serf.config import SerfConfig
 from gossip.serf.node import LocalMember, SerfNode
 from gossip.serf.saved_state import FIRST_START
-from gossip.serf.tags import encode_tags
+from gossip.serf.tags import tags_fit
 from gossip.serving.endpoint import HTTP_PORT, has_host, parse_listener, parse_seed
 from gossip.serving.listener import (
     RpcListener,
@@ -120,11 +120,7 @@ async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {})
 
 def _with_tags(member: LocalMember, tags: Mapping[str, str]) -> LocalMember:
     """Return `member` with `tags` that include its holds, so that it never announces a held service."""
-    if tags != member.tags:
-        with suppress(LocalProtocolError):  # the configured tags leave no room
-            encode_tags(tags)
-            return replace(member, tags=tags)
-    return member
+    return replace(member, tags=tags) if tags_fit(tags) else member  # the configured tags may leave no room
 
 
 def serf_config(config: AgentConfig, packet_overhead: int) -> SerfConfig:

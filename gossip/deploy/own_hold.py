@@ -14,8 +14,7 @@ from gossip.deploy.outcome import Result, RolloutError
 from gossip.drain.holds import EXEMPT, REASON, Hold, Phase, Target, holds_in, with_holds
 from gossip.drain.protocol import out_name
 from gossip.drain.releases import with_release
-from gossip.errors import LocalProtocolError
-from gossip.serf.tags import encode_tags
+from gossip.serf.tags import tags_fit
 
 RECONNECT_TIME = 30.0
 """Seconds to wait for an agent that does not respond. A package upgrade restarts the agent."""
@@ -155,9 +154,9 @@ class OwnHold:
         return with_holds(result, holds_in(result))  # renames the services that are still held
 
     async def _change(self, tags: Tags, wanted: Tags) -> None:
-        if not _fits(wanted):
+        if not tags_fit(wanted):
             wanted = _without_details(wanted, REASON)
-        if not _fits(wanted):
+        if not tags_fit(wanted):
             wanted = _without_details(wanted, EXEMPT)
         changed = {tag: value for tag, value in wanted.items() if tags.get(tag) != value}
         deleted = [tag for tag in tags if tag not in wanted]
@@ -172,18 +171,10 @@ def has_room(tags: Tags, hold: Hold) -> bool:
     """Return whether `hold` and its release fit next to `tags`, in all phases of the hold."""
     longest = replace(hold, phase=Phase.DRAINING, claim=LONGEST_CLAIM, keeps_serving=True)
     needed = _without_details(with_holds(tags, [*holds_in(tags), longest]), REASON, EXEMPT)
-    return _fits(needed) and _fits(with_release(needed, hold.targets, hold.release))
+    return tags_fit(needed) and tags_fit(with_release(needed, hold.targets, hold.release))
 
 
 def _without_details(tags: Tags, *prefixes: str) -> dict[str, str]:
     """Return `tags` without those details of the holds that have `prefixes`. They give way to other tags."""
     details = {tag for hold in holds_in(tags) for tag in hold.tags if tag.startswith(prefixes)}
     return {tag: value for tag, value in tags.items() if tag not in details}
-
-
-def _fits(tags: Tags) -> bool:
-    try:
-        encode_tags(tags)
-    except LocalProtocolError:
-        return False
-    return True

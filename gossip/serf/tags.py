@@ -60,6 +60,11 @@ def encode_tags(tags: Mapping[str, str]) -> bytes:
     return meta
 
 
+def tags_fit(tags: Mapping[str, str]) -> bool:
+    """Return whether `tags` are short enough for `encode_tags`."""
+    return len(pack_struct(dict(tags))) < MAX_META_BYTES  # the magic byte takes one more
+
+
 @lru_cache(maxsize=REMEMBERED_TAGS)
 def decode_tags(meta: bytes) -> Mapping[str, str]:
     """Return the tags in `meta`.
