@@ -41,7 +41,7 @@ async def drain(host: DeployHost, options: Options) -> DeployOutcome:
         drained: list[Target] = []
         with suppress(AgentLostError, Interrupted):
             await steps.own.publish(None)
-            drained = list(await steps.held_by_others(steps.targets))
+            drained = await steps.drained_by_others()
         error = as_error(failure, Result.NOT_STARTED)
         return steps.outcome(error, f"{error}. Nothing was changed.", changed=False, drained=drained)
     if join_problem and not steps.confirmed_by:
@@ -85,9 +85,7 @@ async def undrain(host: DeployHost, options: Options) -> DeployOutcome:
     except FAILURES as failure:
         error = as_error(failure, Result.UNCONFIRMED)
         message = str(error)
-    drained: list[Target] = []
-    with suppress(AgentLostError, Interrupted):
-        drained = list(await steps.held_by_others(steps.targets))
+    drained = await steps.drained_by_others()
     if error is not None and drained:
         message += f". Still drained: {labels(drained)}."
     return steps.outcome(error, message, changed=False, drained=drained)

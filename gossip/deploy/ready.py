@@ -39,9 +39,6 @@ HEALTH_TIMEOUT = 1.0
 class SoakFailedError(RolloutError):
     """The services were in rotation, and then did worse than their peers or became unhealthy."""
 
-    def __init__(self, reason: str) -> None:
-        super().__init__(Result.UNHEALTHY, reason)
-
 
 class Probe(Struct, frozen=True):
     """The local check of one endpoint."""
@@ -84,7 +81,7 @@ async def ready(host: DeployHost, options: Options) -> Confirmation:
         try:
             await steps.soak(steps.targets)
         except RolloutError as error:
-            raise SoakFailedError(str(error)) from None
+            raise SoakFailedError(Result.UNHEALTHY, str(error)) from None
     me = (await steps.own.view()).me
     if is_new_container and _unchecked_hold(me.tags, steps.targets):
         raise RolloutError(Result.UNHEALTHY, "the agent has restarted since the check: see its log")

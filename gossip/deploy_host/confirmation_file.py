@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from gossip.deploy.ready import Confirmation
-from gossip.deploy_host.repeated_ready import link_path, read_private, state_path
+from gossip.deploy_host.repeated_ready import link_path, read_private
 from gossip.system.atomic_file import replace_file
 from gossip.system.runtime_directory import boot_id, make_private
 
@@ -28,11 +28,6 @@ class _Saved(msgspec.Struct):
     boot: str  # a pod keeps its /dev/shm when one of its containers restarts
     confirmation: Confirmation | None = None
     rejection: Rejection | None = None
-
-
-def confirmation_path(subject: str) -> Path:
-    """Return the file for `subject`, a text that identifies the agent and the services."""
-    return Path(state_path(subject, ".json"))
 
 
 def load_verdict(path: Path) -> Confirmation | Rejection | None:

@@ -15,6 +15,7 @@ from gossip.deploy_host.redirects import (
     Requests,
     Responses,
     follow,
+    host_of,
     scheme_of,
 )
 from gossip.system.http_check import CheckRequest
@@ -85,7 +86,7 @@ def _load_assets(page: Page, document: LastHop, skips: Skips) -> PageCheck:
     for link, response in zip(checked, responses, strict=True):
         last = yield from follow(link.request, response, skips)
         if last.ending is Ending.OTHER_HOST:
-            other_hosts += filter(None, [last.other_host])
+            other_hosts += filter(None, [host_of(last.response.header("location"), last.request)])
         elif last.ending is Ending.SKIPPED:
             skipped += last.skipped
         elif problem := _asset_problem(link, last):

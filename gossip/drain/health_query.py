@@ -106,14 +106,11 @@ def encode_facts(texts: Iterable[str], highlight: str = "") -> bytes:
     return _those_that_fit([*lines, *(_encode("fact", text) for text in texts)])
 
 
-def decode_highlight(payload: bytes) -> str:
-    """Return the highlight in a response with facts, or ""."""
-    return next((text for word, _, text in _decode(payload) if word == "highlight"), "")
-
-
-def decode_facts(payload: bytes) -> list[str]:
-    """Return the facts of a response."""
-    return [text for word, _, text in _decode(payload) if word == "fact"]
+def decode_facts(payload: bytes) -> tuple[str, list[str]]:
+    """Return the highlight of a response, or "", and its facts."""
+    lines = _decode(payload)
+    highlight = next((text for word, _, text in lines if word == "highlight"), "")
+    return highlight, [text for word, _, text in lines if word == "fact"]
 
 
 def _those_that_fit(lines: Iterable[bytes]) -> bytes:

@@ -132,21 +132,24 @@ def _network_problems(rpc_addr: str, rpc_auth: str) -> list[str]:
 
 async def _ready_once(host: "DeployHost", options: "Options", rpc_addr: str) -> str:
     """Query the load balancers unless an earlier command has saved its verdict. Return what is true."""
+    from pathlib import Path
+
     from msgspec.structs import replace
 
+    from gossip.deploy.outcome import Result
     from gossip.deploy.ready import SoakFailedError, ready, still_ready
     from gossip.deploy.rejection import drain_rejected, end_rejection
     from gossip.deploy_host import confirmation_file
-    from gossip.deploy_host.repeated_ready import repeated_message
+    from gossip.deploy_host.repeated_ready import repeated_message, state_path
 
     subject = f"{rpc_addr} {options.services} {options.check} {options.soak}"
     if options.check_assets:
         subject += " assets"
-    path = confirmation_file.confirmation_path(" ".join((subject, *options.check_ignore)))
+    path = Path(state_path(" ".join((subject, *options.check_ignore)), ".json"))
     # A new container may have the address of an earlier one, whose verdict says nothing about it.
     earlier = None if options.replacement else confirmation_file.load_verdict(path)
     if isinstance(earlier, confirmation_file.Rejection):
-        raise SoakFailedError(f"{earlier.reason} ({host.now() - earlier.at:.0f} s ago)")
+        raise SoakFailedError(Result.UNHEALTHY, f"{earlier.reason} ({host.now() - earlier.at:.0f} s ago)")
     if earlier is not None:
         await still_ready(host, earlier, options.up_timeout)
         confirmation_file.link_command_line(path)

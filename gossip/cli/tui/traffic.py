@@ -14,7 +14,6 @@ from gossip.drain.health_query import (
     balancer_failed_text,
     decode_facts,
     decode_health,
-    decode_highlight,
     worst_first,
 )
 from gossip.drain.protocol import TAG
@@ -77,7 +76,7 @@ def query_facts(client: Client, balancer: str, timeout: float) -> tuple[str, lis
     with suppress(CommandRefusedError):  # too many queries are running
         for record in client.query(request):
             if record.type == "response":
-                return decode_highlight(record.payload), decode_facts(record.payload)
+                return decode_facts(record.payload)
     return "", []
 
 

@@ -6,6 +6,7 @@ import sys
 import threading
 import time
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
@@ -13,12 +14,11 @@ from gossip.deploy.ready import Confirmation, Probe
 from gossip.deploy_host.confirmation_file import (
     REJECTION_TIME,
     Rejection,
-    confirmation_path,
     link_command_line,
     load_verdict,
     save_verdict,
 )
-from gossip.deploy_host.repeated_ready import repeat_check
+from gossip.deploy_host.repeated_ready import repeat_check, state_path
 from gossip.deploy_host.service_probe import probe
 from gossip.system.http_check import MAX_HEAD_BYTES, CheckRequest
 from tests.support.paths import ROOT
@@ -61,7 +61,7 @@ def saved(server, tmp_path, monkeypatch):
     """The file of an earlier success of `ARGUMENTS`."""
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
     monkeypatch.setattr(sys, "argv", ["gossip", *ARGUMENTS])
-    path = confirmation_path("web")
+    path = Path(state_path("web", ".json"))
     probes = (Probe(*server.endpoint, ("/health",), {"host": "shop"}),)
     save_verdict(path, Confirmation("web in rotation at lb", server.endpoint[0], probes))
     link_command_line(path)

@@ -9,7 +9,6 @@ from gossip.drain.health_query import (
     balancer_failed_text,
     decode_facts,
     decode_health,
-    decode_highlight,
     encode_facts,
     encode_health,
 )
@@ -35,5 +34,5 @@ def test_response_uses_up_to_800_bytes_with_any_severities():
 
 def test_highlight_travels_next_to_the_facts():
     payload = encode_facts(["web: 5/s"], "4xx rose to 69%")
-    assert (decode_highlight(payload), decode_facts(payload)) == ("4xx rose to 69%", ["web: 5/s"])
-    assert decode_highlight(encode_facts(["web: 5/s"], "")) == ""
+    assert decode_facts(payload) == ("4xx rose to 69%", ["web: 5/s"])
+    assert decode_facts(encode_facts(["web: 5/s"], "")) == ("", ["web: 5/s"])

@@ -19,8 +19,8 @@ def test_a_note_stays_one_line_and_a_long_note_is_left_out():
 
 def test_lines_share_800_bytes():
     first, second = "x" * 394, "y" * 394  # each makes a line of 400 bytes
-    assert decode_facts(encode_facts([first, second, "z"])) == [first, second]
-    assert decode_facts(encode_facts([first, f"{second}y", "z"])) == [first, "z"]
+    assert decode_facts(encode_facts([first, second, "z"])) == ("", [first, second])
+    assert decode_facts(encode_facts([first, f"{second}y", "z"])) == ("", [first, "z"])
 
 
 def test_other_lines_are_skipped():
@@ -30,5 +30,5 @@ def test_other_lines_are_skipped():
 
 def test_facts_fit_their_limit_and_an_older_response_has_none():
     response = encode_facts(["x" * MAX_RESPONSE_BYTES, "a\ncritical b"])
-    assert (decode_facts(response), decode_health(response)) == (["a critical b"], [])
-    assert decode_facts(b"ok web at 10.0.0.1:80: gets 50% of the requests\n") == []
+    assert (decode_facts(response), decode_health(response)) == (("", ["a critical b"]), [])
+    assert decode_facts(b"ok web at 10.0.0.1:80: gets 50% of the requests\n") == ("", [])
