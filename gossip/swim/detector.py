@@ -240,7 +240,7 @@ class FailureDetector:
         probe = self.find_probe(ack.seq)
         if probe is None or probe.is_acked:
             return None
-        probe.receive_ack(ack.seq)
+        probe.receive_ack()
         self._round_trips.add(now - probe.started)
         if probe is self._probe:
             interval = self._config.probe_interval + self._health.lag_allowance(now)
@@ -252,24 +252,24 @@ class FailureDetector:
     def receive_nack(self, nack: Nack, source: Address, now: float) -> None:
         """Handle a nack, which means that the relay is reachable but has had no ack from the target."""
         if (probe := self.find_probe(nack.seq)) is not None:
-            probe.receive_nack(nack.seq, source)
+            probe.receive_nack(source)
             if probe.all_relays_nacked and probe.is_target_absent:
                 self._advance_deadline(probe, max(now, probe.started + self._ack_timeout(now)))
 
     def receive_stream_ack(self, seq: int) -> None:
         """Record that the target of probe `seq` acked the TCP ping."""
         if (probe := self.find_probe(seq)) is not None:
-            probe.receive_stream_ack(seq)
+            probe.receive_stream_ack()
 
     def receive_stream_accepted(self, seq: int) -> None:
         """Record that the target's host accepted the TCP connection of probe `seq`."""
         if (probe := self.find_probe(seq)) is not None:
-            probe.receive_stream_accepted(seq)
+            probe.receive_stream_accepted()
 
     def receive_stream_failure(self, seq: int, reason: str, now: float, *, refused: bool) -> None:
         """Record that the TCP connection of probe `seq` could not be opened, or broke."""
         if (probe := self.find_probe(seq)) is not None:
-            probe.receive_stream_failure(seq, reason, refused=refused)
+            probe.receive_stream_failure(reason, refused=refused)
             if refused:
                 # Wait one more ack timeout, because a relay may still reach the target.
                 self._advance_deadline(probe, now + self._ack_timeout(now))

@@ -69,43 +69,37 @@ class Probe:
         self._relays[relay.address] = relay.name
         self._nacks_expected += can_nack
 
-    def receive_ack(self, seq: int) -> bool:
-        """Record a direct or relayed ack. Return whether the ack belongs to this probe."""
-        if seq != self.seq:
-            return False
+    def receive_ack(self) -> None:
+        """Record a direct or relayed ack."""
         self._is_acked = True
-        return True
 
-    def receive_nack(self, seq: int, source: Address) -> None:
+    def receive_nack(self, source: Address) -> None:
         """Record a nack, which shows that a relay is alive and that this node can reach it.
 
         Each source address counts once, even if the network duplicates the packet. The source does not have
         to match a relay's advertised address, because a relay can have several addresses.
         """
         is_expected = len(self._nacks) < self._nacks_expected
-        if seq == self.seq and is_expected and source not in self._nacks:
+        if is_expected and source not in self._nacks:
             self._nacks.append(source)
 
-    def receive_stream_ack(self, seq: int) -> None:
+    def receive_stream_ack(self) -> None:
         """Record an ack over TCP, which shows that the target is alive even if UDP is blocked."""
-        if seq == self.seq:
-            self._is_answered_by_stream = True
+        self._is_answered_by_stream = True
 
     def record_stream_ping(self) -> None:
         """Record that a TCP ping was sent to the target."""
         self._stream = ""
 
-    def receive_stream_accepted(self, seq: int) -> None:
+    def receive_stream_accepted(self) -> None:
         """Record that the target's host accepted the TCP connection. The target may just be slow."""
-        if seq == self.seq:
-            self._is_host_up = True
-            self._stream = ACCEPTED
+        self._is_host_up = True
+        self._stream = ACCEPTED
 
-    def receive_stream_failure(self, seq: int, reason: str, *, refused: bool) -> None:
+    def receive_stream_failure(self, reason: str, *, refused: bool) -> None:
         """Record why the TCP ping failed, and whether the target's host `refused` the connection."""
-        if seq == self.seq:
-            self._stream = reason[:MAX_REASON_LENGTH]
-            self.is_refused = refused
+        self._stream = reason[:MAX_REASON_LENGTH]
+        self.is_refused = refused
 
     @property
     def is_acked(self) -> bool:

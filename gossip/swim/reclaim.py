@@ -235,15 +235,9 @@ class Reclaims:
         If both agents started in the same second, their addresses break the tie.
         """
         me, other = self._table.me, claim.alive
-        return other.incarnation >= MIN_TIMESTAMP_INCARNATION and (
-            other.incarnation,
-            other.addr,
-            other.port,
-        ) < (
-            me.incarnation,
-            me.alive.addr,
-            me.alive.port,
-        )
+        mine = (me.incarnation, me.alive.addr, me.alive.port)
+        theirs = (other.incarnation, other.addr, other.port)
+        return other.incarnation >= MIN_TIMESTAMP_INCARNATION and theirs < mine
 
     def _ping(self, member: Member, claim: Claim, now: float) -> None:
         for address, is_owner in ((member.address, True), (claim.address, False)):
