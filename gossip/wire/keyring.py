@@ -138,28 +138,21 @@ class Keyring:
             raise LocalProtocolError(CANNOT_REMOVE_PRIMARY)
         self._ciphers.pop(key, None)
 
-    def encrypt(self, version: int, nonce: bytes, plaintext: bytes, aad: bytes) -> bytes:
-        """Return `plaintext` encrypted with the primary key.
+    def encrypt(self, nonce: bytes, plaintext: bytes, aad: bytes) -> bytes:
+        """Return `plaintext` encrypted with the primary key, as version 1.
 
         Args:
-            version: The encryption version: 1, or 0 to pad the plaintext as very old peers do.
             nonce: 12 random bytes that have never been used with this key.
             plaintext: The bytes to encrypt.
             aad: Additional data that is authenticated but not encrypted.
 
         Raises:
-            LocalProtocolError: `version` or the length of `nonce` is wrong.
+            LocalProtocolError: the length of `nonce` is wrong.
         """
-        if version not in (PADDED, UNPADDED) or len(nonce) != NONCE_BYTES:
-            raise LocalProtocolError(
-                f"cannot encrypt as version {version} with a nonce of {len(nonce)} bytes: "
-                f"expected version 0 or 1 and {NONCE_BYTES} bytes"
-            )
-        if version == PADDED:
-            missing = BLOCK - len(plaintext) % BLOCK
-            plaintext += bytes((missing,)) * missing
+        if len(nonce) != NONCE_BYTES:
+            raise LocalProtocolError(f"cannot encrypt: nonce of {len(nonce)} bytes, expected {NONCE_BYTES}")
         cipher = next(iter(self._ciphers.values()))
-        return bytes((version,)) + nonce + cipher.encrypt(nonce, plaintext, aad)
+        return bytes((UNPADDED,)) + nonce + cipher.encrypt(nonce, plaintext, aad)
 
     def decrypt(self, payload: bytes, aad: bytes) -> bytes:
         """Return the plaintext of `payload`, trying all keys in order.

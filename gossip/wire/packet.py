@@ -23,7 +23,7 @@ from zlib import crc32
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.wire.anti_replay import ReplayWindow
 from gossip.wire.compression import COMPRESSED, expand, pack_compressed
-from gossip.wire.keyring import UNPADDED, Keyring, nonce_of
+from gossip.wire.keyring import Keyring, nonce_of
 from gossip.wire.label import label_header, strip_label
 from gossip.wire.messages import MessageType
 from gossip.wire.msgpack_compat import MAX_U16
@@ -92,7 +92,7 @@ def seal(
     if crc:
         payload = HAS_CRC + crc32(payload).to_bytes(4, "big") + payload
     if encryption is not None:
-        payload = encryption.encrypt(UNPADDED, nonce, payload, label)
+        payload = encryption.encrypt(nonce, payload, label)
     datagram = label_header(label) + payload
     if len(datagram) > MAX_DATAGRAM_BYTES:
         raise LocalProtocolError(f"cannot send {len(datagram)} bytes: a datagram holds {MAX_DATAGRAM_BYTES}")

@@ -29,7 +29,7 @@ from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.wire.anti_replay import ReplayWindow
 from gossip.wire.codec import ACK, ERROR, NODE_STATE, PING, PUSH_PULL_HEADER, USER_HEADER, read_node_state
 from gossip.wire.compression import COMPRESSED, expand, pack_compressed
-from gossip.wire.keyring import OVERHEAD, UNPADDED, Keyring, nonce_of
+from gossip.wire.keyring import OVERHEAD, Keyring, nonce_of
 from gossip.wire.label import DOUBLE_LABEL, HAS_LABEL, WrongLabelError, label_header, wrong_label
 from gossip.wire.messages import (
     MessageType,
@@ -216,7 +216,7 @@ def seal_stream(
         if size > MAX_FRAME_BYTES:
             raise LocalProtocolError(f"cannot send a frame of {size} bytes: the limit is {MAX_FRAME_BYTES}")
         header = ENCRYPT + size.to_bytes(4, "big")
-        payload = header + encryption.encrypt(UNPADDED, nonce, payload, header + label)
+        payload = header + encryption.encrypt(nonce, payload, header + label)
     return payload if reply else label_header(label) + payload
 
 

@@ -19,6 +19,7 @@ from gossip.wire.messages import PushPull, UserMessage
 from gossip.wire.packet import unseal
 from gossip.wire.serf_codec import cached_serf_gossip, decode_serf, decode_serf_gossip
 from gossip.wire.stream import StreamReader
+from tests.unit.wire.padding import encrypt_as
 from tests.unit.wire.recorded import keyring_of, load, streams
 from tests.unit.wire.vectors_harness import plaintext
 
@@ -201,5 +202,5 @@ def test_a_recorded_message_with_changed_bytes_raises_only_remote_protocol_error
 
 @given(st.binary(max_size=400))
 def test_arbitrary_correctly_encrypted_bytes_raise_only_remote_protocol_error(data):
-    try_packet(KEYS.encrypt(1, bytes(12), data, b""), KEYS)
-    try_packet(KEYS.encrypt(0, bytes(12), data, b""), KEYS)
+    try_packet(KEYS.encrypt(bytes(12), data, b""), KEYS)
+    try_packet(encrypt_as(KEYS, 0, bytes(12), data, b""), KEYS)

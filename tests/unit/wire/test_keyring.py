@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from gossip.errors import ConfigError, LocalProtocolError, RemoteProtocolError
 from gossip.wire.keyring import OVERHEAD, PADDED, UNPADDED, Keyring, fingerprint
+from tests.unit.wire.padding import encrypt_as
 from tests.unit.wire.recorded import load, parametrized
 
 K16, K24, K32 = b"a" * 16, b"b" * 24, b"c" * 32
@@ -23,7 +24,7 @@ def test_encryption_and_decryption_match_go(entry):
     payload, aad = bytes.fromhex(entry["hex"]), bytes.fromhex(entry["aad_hex"])
     plaintext = bytes.fromhex(entry["decoded"]["plaintext_hex"])
     assert ring.decrypt(payload, aad) == plaintext
-    assert ring.encrypt(payload[0], payload[1:13], plaintext, aad) == payload
+    assert encrypt_as(ring, payload[0], payload[1:13], plaintext, aad) == payload
 
 
 @given(
@@ -34,18 +35,18 @@ def test_encryption_and_decryption_match_go(entry):
 )
 def test_encryption_round_trips(key, version, plaintext, aad):
     ring = Keyring([key])
-    assert ring.decrypt(ring.encrypt(version, NONCE, plaintext, aad), aad) == plaintext
+    assert ring.decrypt(encrypt_as(ring, version, NONCE, plaintext, aad), aad) == plaintext
 
 
 def test_overhead_is_what_encryption_adds():
-    assert len(Keyring([K16]).encrypt(UNPADDED, NONCE, b"", b"")) == OVERHEAD == Keyring.overhead
-    assert len(Keyring([K16]).encrypt(PADDED, NONCE, b"", b"")) == 45
+    assert len(Keyring([K16]).encrypt(NONCE, b"", b"")) == OVERHEAD == Keyring.overhead
+    assert len(encrypt_as(Keyring([K16]), PADDED, NONCE, b"", b"")) == 45
 
 
 def test_the_first_key_encrypts_and_every_key_decrypts():
     both = Keyring([K16, K32])
-    assert Keyring([K16]).decrypt(both.encrypt(UNPADDED, NONCE, b"x", b""), b"") == b"x"
-    assert both.decrypt(Keyring([K32]).encrypt(UNPADDED, NONCE, b"y", b""), b"") == b"y"
+    assert Keyring([K16]).decrypt(both.encrypt(NONCE, b"x", b""), b"") == b"x"
+    assert both.decrypt(Keyring([K32]).encrypt(NONCE, b"y", b""), b"") == b"y"
 
 
 def test_adding_a_key_twice_stores_it_once():
@@ -59,7 +60,7 @@ def test_using_a_key_moves_it_to_the_front():
     ring = Keyring([K16, K24, K32])
     ring.use(K32)
     assert ring.keys == (K32, K16, K24)
-    assert Keyring([K32]).decrypt(ring.encrypt(UNPADDED, NONCE, b"x", b""), b"") == b"x"
+    assert Keyring([K32]).decrypt(ring.encrypt(NONCE, b"x", b""), b"") == b"x"
 
 
 def test_using_a_key_that_is_not_installed_is_rejected():
@@ -112,14 +113,10 @@ def test_repr_does_not_show_the_keys():
     assert repr(Keyring([K16, K24])) == "<Keyring of 2>"
 
 
-@pytest.mark.parametrize(
-    ("version", "nonce"), [(2, NONCE), (-1, NONCE), (UNPADDED, NONCE[1:]), (PADDED, NONCE + b"x")]
-)
-def test_encrypt_requires_a_known_version_and_a_12_byte_nonce(version, nonce):
-    with pytest.raises(
-        LocalProtocolError, match=f"cannot encrypt as version {version} with a nonce of {len(nonce)}"
-    ):
-        Keyring([K16]).encrypt(version, nonce, b"x", b"")
+@pytest.mark.parametrize("nonce", [NONCE[1:], NONCE + b"x"])
+def test_encrypt_requires_a_12_byte_nonce(nonce):
+    with pytest.raises(LocalProtocolError, match=f"cannot encrypt: nonce of {len(nonce)} bytes, expected 12"):
+        Keyring([K16]).encrypt(nonce, b"x", b"")
 
 
 @pytest.mark.parametrize("payload", [b"", b"\x02" + bytes(44)])
@@ -133,7 +130,7 @@ def test_an_unknown_version_is_rejected(payload):
 @pytest.mark.parametrize(("version", "shortest"), [(UNPADDED, 29), (PADDED, 45)])
 def test_a_payload_shorter_than_its_overhead_is_rejected(version, shortest):
     ring = Keyring([K16])
-    assert ring.decrypt(ring.encrypt(version, NONCE, b"", b""), b"") == b""
+    assert ring.decrypt(encrypt_as(ring, version, NONCE, b"", b""), b"") == b""
     with pytest.raises(
         RemoteProtocolError, match=f"payload of {shortest - 1} bytes: expected at least {shortest}"
     ):
@@ -143,7 +140,7 @@ def test_a_payload_shorter_than_its_overhead_is_rejected(version, shortest):
 @pytest.mark.parametrize("version", VERSIONS)
 def test_a_changed_payload_or_label_or_key_is_rejected(version):
     ring = Keyring([K16])
-    payload = ring.encrypt(version, NONCE, b"hello", b"label")
+    payload = encrypt_as(ring, version, NONCE, b"hello", b"label")
     changed = [
         payload[:index] + bytes((payload[index] ^ 4,)) + payload[index + 1 :] for index in range(len(payload))
     ]
@@ -158,7 +155,7 @@ def test_a_changed_payload_or_label_or_key_is_rejected(version):
 
 
 def test_a_decryption_failure_lists_the_installed_keys():
-    payload = Keyring([K16]).encrypt(UNPADDED, NONCE, b"hello", b"")
+    payload = Keyring([K16]).encrypt(NONCE, b"hello", b"")
     tried = f"{fingerprint(K24)}, {fingerprint(K32)}"
     with pytest.raises(RemoteProtocolError, match=rf"\(installed: {tried}\)"):
         Keyring([K24, K32]).decrypt(payload, b"")
@@ -167,9 +164,9 @@ def test_a_decryption_failure_lists_the_installed_keys():
 def test_opened_with_is_the_key_that_decrypted_the_latest_payload():
     ring = Keyring([K24, K16])
     assert ring.opened_with == K24
-    ring.decrypt(Keyring([K16]).encrypt(UNPADDED, NONCE, b"hello", b""), b"")
+    ring.decrypt(Keyring([K16]).encrypt(NONCE, b"hello", b""), b"")
     assert ring.opened_with == K16
-    ring.decrypt(ring.encrypt(UNPADDED, NONCE, b"hello", b""), b"")
+    ring.decrypt(ring.encrypt(NONCE, b"hello", b""), b"")
     assert ring.opened_with == K24
 
 
@@ -183,7 +180,7 @@ def test_fingerprints_are_short_and_distinct():
 def test_invalid_padding_is_rejected(end):
     ring = Keyring([K16])
     block = bytes(16 - len(end)) + end
-    unpadded = ring.encrypt(UNPADDED, NONCE, block, b"")
+    unpadded = ring.encrypt(NONCE, block, b"")
     with pytest.raises(RemoteProtocolError, match="broken padding"):
         ring.decrypt(b"\x00" + unpadded[1:], b"")
 

@@ -58,7 +58,7 @@ def test_layers_nest_from_compression_to_label():
     inner = pack_compressed(part)
     with_crc = b"\x0c" + crc32(inner).to_bytes(4, "big") + inner
     datagram = sealed([part], compress=True, crc=True, encryption=KEYS, nonce=NONCE, label=b"blue")
-    assert datagram == b"\xf4\x04blue" + KEYS.encrypt(1, NONCE, with_crc, b"blue")
+    assert datagram == b"\xf4\x04blue" + KEYS.encrypt(NONCE, with_crc, b"blue")
 
 
 def test_compression_is_used_only_if_it_is_strictly_smaller():
