@@ -101,10 +101,6 @@ def _is_plain(char: str) -> bool:
 
 def _json_escape(char: str) -> str:
     """Escape a character. As in Go, a byte that is not valid UTF-8 becomes the replacement character."""
-    code = ord(char)
-    if 0xD800 <= code <= 0xDFFF:
+    if "\ud800" <= char <= "\udfff":
         return "\ufffd"
-    if code < 0x10000:
-        return f"\\u{code:04x}"
-    code -= 0x10000
-    return f"\\u{0xD800 + (code >> 10):04x}\\u{0xDC00 + (code & 0x3FF):04x}"
+    return "".join(f"\\u{unit}" for unit in char.encode("utf-16-be").hex(" ", 2).split())

@@ -7,6 +7,7 @@ event handler.
 
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from math import inf
 from random import sample
 from typing import NamedTuple
@@ -21,7 +22,7 @@ from gossip.agent.node.envelope import PUBLIC_PEER
 from gossip.agent.queries import QueryRouter
 from gossip.errors import LocalProtocolError
 from gossip.ipc.doctor_bodies import Diagnosis
-from gossip.serf.effects import Effect, QueryAcked, QueryAnswered, QueryFinished
+from gossip.serf.effects import Effect, QueryAcked, QueryAnswered
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.queries import QueryRequest
 from gossip.serf.query_exchange import PING_QUERY
@@ -147,23 +148,14 @@ class Doctor:
 
         Return when all members in `names` have acked, or when the query times out.
         """
-        done = trio.Event()
 
-        def listen(effect: QueryAcked | QueryAnswered | QueryFinished) -> None:
-            if isinstance(effect, QueryAcked):
-                acked.add(effect.origin)
-            if isinstance(effect, QueryFinished) or names <= acked:
-                done.set()
+        def take(reply: QueryAcked | QueryAnswered) -> bool:
+            if isinstance(reply, QueryAcked):
+                acked.add(reply.origin)
+            return names <= acked  # without `names`, this agent's own ack ends the wait
 
-        try:
-            token = self._queries.ask(QueryRequest(name=PING_QUERY, wants_acks=True), listen)
-        except LocalProtocolError:
-            return  # too many queries are running; the diagnosis continues without the acks
-        try:
-            if names:
-                await done.wait()
-        finally:
-            self._queries.forget(token)
+        with suppress(LocalProtocolError):  # too many queries are running; continue without the acks
+            await self._queries.ask_until(QueryRequest(name=PING_QUERY, wants_acks=True), take)
 
     def _report(
         self, member: SerfMember, attempts: Sequence[_Attempt], acked: set[str], began: float

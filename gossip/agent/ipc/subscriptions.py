@@ -171,10 +171,7 @@ class QuerySubscription(Subscription):
     """The acks and responses to a query that the client sent."""
 
     token = 0  # identifies the query once it has been sent
-
-    def __init__(self, seq: int) -> None:
-        super().__init__(seq)
-        self._is_done = False
+    _is_done = False
 
     def listen(self, effect: QueryAcked | QueryAnswered | QueryFinished) -> None:
         """Queue an ack or a response, or record that the query has finished."""

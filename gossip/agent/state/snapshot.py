@@ -48,6 +48,7 @@ from gossip.serf.saved_state import KnownPeer
 from gossip.serving.close_on_fork import close_on_fork
 from gossip.settings.duration import Seconds
 from gossip.system.links import open_file, real_path
+from gossip.system.safe_read import open_without_blocking
 from gossip.wire.address import Address
 
 FLUSH_INTERVAL = 0.5
@@ -315,17 +316,12 @@ def _verify_regular(fd: int) -> None:
 def _read(path: Path) -> bytes:
     """Return the end of the file, starting at a line boundary. Return b"" if the file is unreadable."""
     try:
-        fd = open_file(path, os.O_RDONLY | os.O_NONBLOCK)
+        with open_without_blocking(path, open_file) as file:
+            _verify_regular(file.fileno())
+            skipped = max(0, os.fstat(file.fileno()).st_size - MAX_SNAPSHOT_BYTES)
+            text = os.pread(file.fileno(), MAX_SNAPSHOT_BYTES, skipped)
     except OSError:
         return b""
-    try:
-        _verify_regular(fd)
-        skipped = max(0, os.fstat(fd).st_size - MAX_SNAPSHOT_BYTES)
-        text = os.pread(fd, MAX_SNAPSHOT_BYTES, skipped)
-    except OSError:
-        return b""
-    finally:
-        os.close(fd)
     return text.partition(b"\n")[2] if skipped else text
 
 
