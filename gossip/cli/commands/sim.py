@@ -3,7 +3,6 @@
 from typing import TYPE_CHECKING
 
 from gossip.cli.commands.replay_recording import replay_recording
-from gossip.cli.go_flags import SerfCommand, SerfGroup
 from gossip.cli.sim_help import document_sim
 from gossip.cli.simulator.command import sim_commands
 from gossip.cli.simulator.converge import converge_command
@@ -18,7 +17,7 @@ def _experiments() -> "Experiments":
     return EXPERIMENTS
 
 
-sim = sim_commands(group=SerfGroup, command=SerfCommand)
+sim = sim_commands()
 sim.add_command(replay_recording)
 sim.add_command(converge_command(_experiments, "Simulate how long a change takes to reach all members."))
 document_sim(sim, {"replay-recording": "Replay an agent's recording and compare the result"})
