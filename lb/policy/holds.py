@@ -23,7 +23,7 @@ class HeldServers(NamedTuple):
     servers: frozenset[Server] = frozenset()
     stopping: frozenset[Server] = frozenset()  # those that a deploy stops now, whatever requests they have
     unknown: frozenset[Server] = frozenset()  # gossip has not mentioned their members since the start
-    fallbacks: frozenset[Server] = frozenset()  # see `last_servers`; also in `servers` unless needed
+    fallbacks: frozenset[Server] = frozenset()  # see `lb.policy.fallbacks`; also in `servers` unless needed
     unresponsive: frozenset[Server] = frozenset()  # drained because their hosts hang
     absent: frozenset[Server] = frozenset()  # see `lb.policy.absent_servers`
     leaving: frozenset[Server] = frozenset()  # their members are leaving, or have withdrawn these containers

@@ -14,6 +14,15 @@ keep running.
 3. Keep the first ones, until the shortfall is covered.
 4. If all servers in rotation are down, add the servers of failed deploys (`lb.policy.fallbacks`).
 
+Step 2 matters because HAProxy can hold requests while a backend has no server. The *default wait* does so in
+the first seconds of an outage. A *configured wait* is the operator's `wait_for_server`. Waiting is safer than
+a server that is about to stop, but a server must be back before the wait ends:
+
+| Wait | The server is skipped |
+|---|---|
+| Default | For 5 s after its member begins to leave or has left, but only under ``gossip run``. |
+| Configured | While its member is leaving, and then for half of the wait, but at most 8 s. |
+
 During a shortfall, `lb.policy.server_set` also keeps the servers of members that have left in haproxy.cfg,
 for as long as they respond, so that they can be chosen here.
 """
@@ -102,27 +111,31 @@ def _may_be_last(server: TrackedServer, inputs: PolicyInputs, now: float) -> boo
 
 def _is_worse_than_waiting(server: TrackedServer, inputs: PolicyInputs, now: float) -> bool:
     """Return whether requests should wait in HAProxy for another server, instead of going to `server`."""
-    is_leaving = server.member_status is MemberStatus.LEAVING
-
     # The default wait is only for an application that is known to stop with its agent.
     if server.is_supervised and server.backend in inputs.waiting_by_default:
-        is_stopping = is_leaving or server.is_gone
-        return is_stopping and now < server.changed_at + MAX_DEFAULT_DRAIN_TIME
+        return _prefers_default_wait(server, now)
+    if configured_wait := inputs.waits.get(server.backend):
+        return _prefers_configured_wait(server, configured_wait, now)
+    return False
 
-    configured_wait = inputs.waits.get(server.backend, 0.0)
-    if not configured_wait:
-        return False
+
+def _prefers_default_wait(server: TrackedServer, now: float) -> bool:
+    is_stopping = server.member_status is MemberStatus.LEAVING or server.is_gone
+    return is_stopping and now < server.changed_at + MAX_DEFAULT_DRAIN_TIME
+
+
+def _prefers_configured_wait(server: TrackedServer, wait: float, now: float) -> bool:
     if server.is_gone:
         # Wait first. If the server still runs afterwards, only its agent has stopped, so use the server.
-        handover_time = min(configured_wait / 2, MAX_HANDOVER_TIME)
-        return now < server.changed_at + handover_time
-    return is_leaving
+        return now < server.changed_at + min(wait / 2, MAX_HANDOVER_TIME)
+    return server.member_status is MemberStatus.LEAVING
 
 
 def _waits_for_deploy(servers: Collection[TrackedServer], inputs: PolicyInputs, now: float) -> bool:
     """Return whether the requests of a backend should wait while its only host runs a deploy.
 
-    The deploy may take longer than requests can wait. So the host serves again after half of that time.
+    The deploy may take longer than requests can wait. So after half of the configured wait, the host's
+    servers are candidates again, unless the deploy forbids traffic.
     """
     hosts = {server.member for server in servers}
     if len(hosts) != 1:
