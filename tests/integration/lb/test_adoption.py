@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 import trio
 
+from gossip.drain.protocol import TAG
 from lb.demo.web import WebServer
 from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.managed_block import remove_managed_blocks
@@ -14,9 +15,12 @@ from lb.haproxy.render.lint import advise
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.render_config import RenderConfig
 from lb.policy.view import ServerName
+from tests.integration.agent.harness import join, running
 from tests.integration.lb.haproxy.sync.external_changes_harness import command
+from tests.integration.lb.haproxy.sync.runtime_update_harness import answers, serve
 from tests.integration.lb.run_harness import balancing, is_served_by, under_load
 from tests.integration.lb.user_config_harness import FLAGS, write
+from tests.support.agents import OURS
 from tests.support.http_client import request_async
 from tests.support.real_haproxy import HOST, web_servers
 from tests.support.waiting import Retry, eventually_async
@@ -138,6 +142,35 @@ async def test_drain_reaches_a_server_line_whose_address_is_a_variable(site, mon
                     states = (await scene.haproxy.runtime.table()).states
                     assert states == {s1: AdminState.DRAIN, s2: AdminState.READY}
             assert {(await request_async((HOST, site.port))).text.split()[-1] for _ in range(6)} == {"b"}
+    assert remove_managed_blocks(site.config.read_bytes()) == lab
+
+
+@pytest.mark.trio
+async def test_deploy_keeps_requests_from_a_server_line_whose_address_is_a_variable(site, monkeypatch):
+    monkeypatch.setenv("WEBAPP_1_IP", HOST)
+    monkeypatch.setenv("WEBAPP_2_IP", HOST)
+    started, end = site.directory / "started", site.directory / "end"
+    pause = f"touch {started}; for _ in $(seq 3000); do [ -e {end} ] && exit; sleep 0.02; done"
+    async with web_servers("a", "b") as ports:
+        lab = LAB.format(bind=f"{HOST}:{site.port}", **ports).encode()
+        site.config.write_bytes(lab)
+        async with (
+            balancing(site, **FLAGS | {"backends": ("nodes",)}) as scene,
+            running("a", HOST, tags={"svc.nodes": str(ports["a"])}) as host,
+        ):
+            await scene.join_server("b", ports["b"])
+            await eventually_async(lambda: scene.agent.tags.own.keys() >= {TAG})
+            await join(host, scene.agent)
+            await eventually_async(lambda: len(scene.balancer._controller.decisions.plan.servers) == 2)
+            await serve(site, "a", "b")
+            async with trio.open_nursery() as nursery:
+                deploy = [*OURS, "deploy", f"--rpc-addr={host.rpc_address}", "--", "sh", "-c", pause]
+                nursery.start_soon(trio.run_process, deploy)
+                await eventually_async(started.exists)
+                during_deploy = await answers(site)
+                end.touch()
+            assert during_deploy == {"b"}
+            await serve(site, "a", "b")
     assert remove_managed_blocks(site.config.read_bytes()) == lab
 
 
