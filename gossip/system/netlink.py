@@ -1,8 +1,11 @@
 """Reads the prefixes and flags of this machine's addresses from the kernel (rtnetlink(7))."""
 
+import fcntl
+import os
 import socket
 import struct
 from collections.abc import Iterator
+from contextlib import suppress
 from ipaddress import IPv4Interface, IPv6Interface
 
 from gossip.system.permanent_address import Assignment
@@ -19,6 +22,10 @@ _IFADDRMSG = struct.Struct("BBBxI")
 _RTATTR = struct.Struct("HH")
 _CREATED_AT = struct.Struct("8xI")
 _ALIGNMENT = 4
+_SIOCGIFHWADDR = 0x8927
+_IFREQ_MAC = struct.Struct("16s2x6s16x")
+_VIRTUAL_MAC_PREFIXES = (bytes.fromhex("00005e0001"), bytes.fromhex("00005e0002"))
+"""The MAC addresses of VRRP's virtual routers, for IPv4 and for IPv6. The last byte is the router's ID."""
 
 
 def read_assignments() -> list[Assignment]:
@@ -27,11 +34,22 @@ def read_assignments() -> list[Assignment]:
         messages = list(_dump())
     except OSError:
         return []
-    return [
+    assignments = [
         _assignment(message, position)
         for position, message in enumerate(messages)
         if message[0] in (socket.AF_INET, socket.AF_INET6)
     ]
+    virtual = set(filter(_has_virtual_mac, {each.interface for each in assignments}))
+    return [each._replace(has_virtual_mac=each.interface in virtual) for each in assignments]
+
+
+def _has_virtual_mac(interface: int) -> bool:
+    # The interface may have been removed since the kernel listed its addresses.
+    with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        request = _IFREQ_MAC.pack(os.fsencode(socket.if_indextoname(interface)), b"")
+        _, mac = _IFREQ_MAC.unpack(fcntl.ioctl(sock, _SIOCGIFHWADDR, request))
+        return bool(mac.startswith(_VIRTUAL_MAC_PREFIXES))
+    return False
 
 
 def _dump() -> Iterator[bytes]:

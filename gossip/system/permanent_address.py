@@ -22,6 +22,8 @@ class Assignment(NamedTuple):
     """Whether the address is temporary, deprecated, or a duplicate of another host's."""
     rank: tuple[int, ...] = ()
     """Among the addresses of one subnet, the lowest rank is the primary address."""
+    has_virtual_mac: bool = False
+    """Whether the interface has a virtual router's MAC address, as with keepalived's ``use_vmac``."""
 
     @property
     def host(self) -> str:
@@ -62,10 +64,12 @@ def _primary(used: Assignment, assignments: Sequence[Assignment], routed: Collec
 
 
 def _replaces(other: Assignment, used: Assignment, routed: Collection[str]) -> bool:
-    if other.is_transient or not other.has_subnet or used.address.ip not in other.address.network:
+    if other.is_transient or other.has_virtual_mac:
         return False
-    is_floating = used.is_static and not used.has_subnet
-    if other.interface != used.interface:  # keepalived's virtual MAC address has its own interface
+    if not other.has_subnet or used.address.ip not in other.address.network:
+        return False
+    is_floating = used.has_virtual_mac or (used.is_static and not used.has_subnet)
+    if other.interface != used.interface:  # a virtual MAC address has its own interface
         return is_floating and other.host in routed and used.host not in routed
     if is_floating or used.is_transient:
         return True

@@ -39,6 +39,15 @@ def test_address_that_no_interface_has_stays():
     assert permanent_host("10.0.0.9", host_with("10.0.0.1/24")) == "10.0.0.9"
 
 
+@pytest.mark.parametrize(("routed", "expected"), [("10.0.0.1", "10.0.0.1"), ("10.0.0.100", "10.0.0.101")])
+def test_address_with_a_virtual_mac_is_replaced_only_by_a_routed_address_without_one(routed, expected):
+    floating = [
+        Assignment(2, ip_interface(f"10.0.0.10{rank}/24"), rank=(rank,), has_virtual_mac=True)
+        for rank in (0, 1)
+    ]
+    assert permanent_host("10.0.0.101", [*floating, *host_with("10.0.0.1/24")], {routed}) == expected
+
+
 @st.composite
 def machines(draw):
     hosts = st.sampled_from(["10.0.0.1", "10.0.0.2", "10.0.1.1", "fd00::1", "fd00::2", "fd00::101"])

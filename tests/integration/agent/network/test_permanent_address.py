@@ -24,8 +24,8 @@ def peer_routed_from(source):
     return f"route replace local {PEER} dev lo src {source}"
 
 
-def another_interface(name):
-    return f"link add {name} up mtu 1200 type veth"
+def another_interface(name, options=""):
+    return f"link add {name} {options} up mtu 1200 type veth"
 
 
 # The host's setup, the address at which its first peer reaches it, and the address to advertise.
@@ -34,6 +34,11 @@ HOSTS = {
     "keepalived before the lease": ([f"address add {SECOND}/32 dev eth1", LEASE], SECOND, OWN),
     "keepalived with a virtual MAC": (
         [STATIC, another_interface("vrrp.51"), f"address add {SECOND}/32 dev vrrp.51"],
+        SECOND,
+        OWN,
+    ),
+    "keepalived with a virtual MAC and a prefix": (
+        [STATIC, another_interface("vip", "address 00:00:5e:00:01:33"), f"address add {SECOND}/24 dev vip"],
         SECOND,
         OWN,
     ),
