@@ -152,6 +152,7 @@ async def test_temporary_address_is_not_advertised(autojump_clock, network):
     network.ip(f"address add {OWN_6}/64 dev eth1 nodad mngtmpaddr valid_lft 3600 preferred_lft 3600")
     network.ip("address del fd00:2::1/64 dev eth1")
     (temporary,) = {host for _, host in interfaces.interface_addresses() if host.startswith("fd")} - {OWN_6}
+    wait_until_local(OWN_6)
     wait_until_local(temporary)
     async with agent_at("a", "[::]", 7000) as a, agent_at("b", "[::]") as b:
         assert advertised(a) == OWN_6

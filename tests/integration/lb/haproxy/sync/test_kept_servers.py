@@ -1,5 +1,6 @@
 """A removed server that a real HAProxy still points to is kept in maintenance, and a reload bounds these."""
 
+import re
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
@@ -56,7 +57,9 @@ class Scene:
 
     def content(self, ports):
         header = "\n    ".join(("\nbackend web", *self.lines)) + "\n"
-        return renew_digest(self.site.content(ports).replace(b"\nbackend web\n", header.encode()))
+        content = self.site.content(ports).replace(b"\nbackend web\n", header.encode())
+        # An idle client must keep its private connection, however long the test takes.
+        return renew_digest(re.sub(rb"timeout http-keep-alive \S+", b"timeout http-keep-alive 10m", content))
 
     async def change(self, **ports):
         content = self.content(ports)
@@ -133,7 +136,8 @@ async def test_private_connection_does_not_follow_a_kept_server_to_its_new_addre
         async for attempt in Retry():
             with attempt:
                 assert (await request_async((HOST, site.port))).text == "2"
-        assert await name_behind(client) != "1"
+        with suppress(trio.BrokenResourceError):  # an old worker may close the connection at any moment
+            assert await name_behind(client) != "1"
 
 
 @pytest.mark.parametrize("moves", [False, True])
@@ -144,8 +148,10 @@ async def test_kept_server_returns_without_a_reload(site, nursery, moves):
         await scene.change()
         await scene.assert_kept()
         await scene.change(a=await application(nursery, "n") if moves else port)
+        async for attempt in Retry():  # its maintenance and its first health check end independently
+            with attempt:
+                assert (await site.haproxy.observer.view()).servers[A].is_usable
         assert (await request_async((HOST, site.port))).text == ("n" if moves else "a")
-        assert (await site.haproxy.observer.view()).servers[A].is_usable
         assert await reloads(site) == 0
 
 
