@@ -5,8 +5,10 @@ code with the product. A health check has its result at once.
 """
 
 import re
-from collections.abc import Container
-from contextlib import asynccontextmanager, suppress
+import subprocess
+import time
+from collections.abc import Container, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
@@ -20,6 +22,9 @@ UNKNOWN_KEYWORD = "no-such-keyword"
 MISSING_DIRECTORY = "/no/such/directory"
 """HAProxy cannot start a worker with a socket in this directory, although ``haproxy -c`` accepts it."""
 VALIDATE_COMMAND = ("sh", "-c", f'! grep {UNKNOWN_KEYWORD} "$0"', "{file}")
+
+START_TIME = 0.03
+"""Real seconds before the model reads its file. The times of processes and files have steps of 10 ms."""
 
 ADMIN_BITS = {"ready": 0, "maint": 1, "drain": 8}
 STATE_HEADER = "1\n# be_id be_name srv_id srv_name srv_addr srv_op_state srv_admin_state\n"
@@ -173,9 +178,9 @@ def _id_in(options: list[str]) -> str:
 class Master:
     """The process that replaces the worker at a reload. An old worker has no clients, so it exits at once."""
 
-    def __init__(self, config: Path, listening: Container[int]) -> None:
+    def __init__(self, pid: int, config: Path, listening: Container[int]) -> None:
         self._config, self._listening = config, listening
-        self._pid, self._reloads, self._failed = next(_pids), 0, 0
+        self._pid, self._reloads, self._failed = pid, 0, 0
         self.worker = Worker(config.read_text(), listening)
 
     def execute(self, command: str) -> str:
@@ -195,17 +200,29 @@ class Master:
         return ""
 
 
+@contextmanager
+def _idle_process(directory: Path) -> Iterator[int]:
+    """Run a process called haproxy, and yield its ID. Its start time shows which file HAProxy has read."""
+    program = directory / "haproxy"
+    program.unlink(missing_ok=True)
+    program.symlink_to("/bin/sh")
+    with subprocess.Popen(["sh", "-c", "read line"], executable=program, stdin=subprocess.PIPE) as process:
+        time.sleep(START_TIME)
+        yield process.pid
+
+
 @asynccontextmanager
 async def running_model(config: Path, master_socket: Path, admin_socket: Path, listening: Container[int]):
     """Serve both sockets for the file `config`, until the block ends."""
-    master = Master(config, listening)
     for path in (master_socket, admin_socket):
         path.unlink(missing_ok=True)
-    async with (
-        serving_unix(master_socket, partial(_respond, master.execute)),
-        serving_unix(admin_socket, partial(_respond, lambda command: master.worker.execute(command))),
-    ):
-        yield
+    with _idle_process(config.parent) as pid:
+        master = Master(pid, config, listening)
+        async with (
+            serving_unix(master_socket, partial(_respond, master.execute)),
+            serving_unix(admin_socket, partial(_respond, lambda command: master.worker.execute(command))),
+        ):
+            yield
 
 
 async def _respond(execute, stream: trio.SocketStream) -> None:

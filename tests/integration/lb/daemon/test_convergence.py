@@ -9,7 +9,7 @@ import errno
 import logging
 import os
 import socket
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
 from random import Random
 
@@ -38,7 +38,7 @@ APPLY_TIME = 10.0
 POLL_INTERVAL = 0.25
 STEPS_PER_RUN = 20
 QUICK_SEEDS = (0, 1, 3, 20, 55)
-"""The seeds that ``make test`` runs. Seeds 3, 20 and 55 have each found a fault."""
+"""The seeds that ``make test`` runs. Each has found a fault."""
 MAX_MEMBERS = 5
 FIRST_MEMBER = "m0"
 """The seed of the others. It stays, so that the policy has no reason to keep a last server."""
@@ -181,9 +181,12 @@ class Scene:
         self.is_disk_full = False
 
     async def restart_haproxy(self):
-        if haproxy_model.can_load(self._site.config.read_text()):
-            await self._haproxy.kill()
-            await self._haproxy.start()
+        # Each retry of a failed reload briefly writes a file with which HAProxy could not start.
+        may_retry = not haproxy_model.can_load(self._global_line) and not self._is_user_managed
+        async with self._balancer.value._core.applier._round_lock if may_retry else nullcontext():
+            if haproxy_model.can_load(self._site.config.read_text()):
+                await self._haproxy.kill()
+                await self._haproxy.start()
 
     async def restart_balancer(self):
         await self._balancer.kill()
