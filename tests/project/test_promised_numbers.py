@@ -23,6 +23,7 @@ PROMISES = {
         ("After 10 s, a deploy continues", "gossip.deploy.balancers:ABSENT_AFTER", 10),
         ("waits 3 s before and after", "gossip.drain.protocol:SCRIPT_TIME", 3),
     ],
+    "concepts.md": [("A vanished host has 0.5 s", "lb.policy.rules:VANISHED_TIME", 0.5)],
     "reference/failures.md": [
         ("new connections for 21 s", "lb.policy.traffic.vanished:CLOSE_AFTER", 21),
         ("waits another 8 s", "lb.policy.rules:SESSION_TIME", 8),

@@ -266,6 +266,16 @@ def test_removal_of_a_vanished_host_does_not_wait_for_the_next_health_poll():
     assert [at for at, _ in lb.swaps] == [removable]
 
 
+def test_host_that_returns_just_after_it_was_declared_failed_keeps_its_server():
+    lb = Balancer(*webs(3))
+    vanish(lb, "web-1")
+    lb.advance(0.45)
+    lb.unreachable.clear()
+    lb.observe("web-1", ALIVE)
+    lb.advance(SILENCE)
+    assert lb.swaps == []
+
+
 @pytest.mark.parametrize(("sticky", "early_swaps"), [("web", 0), ("api", 1)])
 def test_vanished_host_stays_longer_only_in_a_backend_with_sticky_clients(sticky, early_swaps):
     lb = Balancer(*webs(3))
