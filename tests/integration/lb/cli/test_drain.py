@@ -4,7 +4,7 @@ import pytest
 
 from tests.integration.lb.cli.cli_runner import DETECTS_FAILURES, CliRunner
 from tests.support.site import STATIC, TIMEOUT, Site
-from tests.support.waiting import eventually
+from tests.support.waiting import Retry, eventually
 
 
 @pytest.mark.haproxy
@@ -78,9 +78,11 @@ def test_commands_report_what_haproxy_does_at_each_balancer(tmp_path, capsys):
         lb_1.ask_haproxy("set server web/web-1 state maint")
         assert "send 'set server web/web-1 state ready'" in run_command("undrain", "web-1")
         lb_1.ask_haproxy("set weight web/web-2 0")
-        assert run_command("status", code=3).startswith(
-            "CRITICAL: web: 1 of 2 servers healthy, 1 drained, but none gets requests"
-        )
+        for attempt in Retry():
+            with attempt:
+                assert run_command("status", code=3).startswith(
+                    "CRITICAL: web: 1 of 2 servers healthy, 1 drained, but none gets requests"
+                )
         frozen = run_command("freeze")
         assert "no requests for web/web-1: it is in maintenance" in frozen
         assert "NO SERVER" in frozen

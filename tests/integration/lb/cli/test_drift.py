@@ -6,7 +6,7 @@ import pytest
 
 from tests.integration.lb.cli.cli_runner import CliRunner, metric
 from tests.support.site import STATIC, TIMEOUT, Site
-from tests.support.waiting import eventually
+from tests.support.waiting import Retry, eventually
 
 QUICK_TO_ASK = (
     sys.executable,
@@ -30,10 +30,12 @@ def test_frozen_balancer_is_reported_as_drifted_until_unfrozen(tmp_path, capsys,
         eventually(lambda: second.in_haproxy().get("web-1") == "UP", TIMEOUT, "web-1 at both")
         second.run_command("freeze")
         site.add_host(application=STATIC)
-        eventually(lambda: list(first.status()["drifted"]) == ["lb-2"], TIMEOUT, "the drift")
-        assert "note: run 'gossip-lb status' on lb-2 (began" in first.status_text()
-        assert metric(site.balancers[0], "gossip_lb_config_drift") == 1
-        assert "lb-2 has a different server list" in first.status()["headline"]
+        for attempt in Retry():
+            with attempt:
+                assert list(first.status()["drifted"]) == ["lb-2"]
+                assert "note: run 'gossip-lb status' on lb-2 (began" in first.status_text()
+                assert metric(site.balancers[0], "gossip_lb_config_drift") == 1
+                assert "lb-2 has a different server list" in first.status()["headline"]
 
         second.run_command("unfreeze")
         eventually(lambda: not first.status()["drifted"], TIMEOUT, "the end of the drift")

@@ -67,6 +67,11 @@ def test_status_does_not_blame_an_address_that_a_frozen_haproxy_has_not_tried(tm
         host.flags["service"] = "web=8002"
         host.restart_daemon()
         host.signal_application(signal.SIGKILL)
-        eventually(lambda: ":8002" in operator.run_command("plan"), TIMEOUT, "the plan with the new port")
-        eventually(lambda: operator.status()["servers"][0]["haproxy"] == "DOWN", TIMEOUT, "the failed check")
-        assert "connections at" not in json.dumps(operator.status()["findings"])
+        # `gossip-lb plan` would show the new port too early: it forecasts a decision that is not made yet.
+        for attempt in Retry():
+            with attempt:
+                status = operator.status()
+                row = status["servers"][0]
+                assert (row["address"], row["haproxy"]) == (f"{host.address}:8002", "DOWN")
+                assert "health check failed" in row["detail"]
+        assert "connections at" not in json.dumps(status["findings"])

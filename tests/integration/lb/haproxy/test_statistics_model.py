@@ -106,7 +106,8 @@ class Site:
             return admin.connect_ex(str(self.directory / "admin.sock")) == 0 and self.view()
 
     def view(self):
-        return trio.run(lambda: WorkerObserver(CommandSocket(self.directory / "admin.sock")).view())
+        admin = CommandSocket(self.directory / "admin.sock", TIMEOUT)
+        return trio.run(lambda: WorkerObserver(admin).view())
 
     def play(self, group, path, count):
         def request(_):

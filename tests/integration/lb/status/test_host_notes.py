@@ -34,4 +34,4 @@ async def test_status_names_a_manual_edit_after_it_was_undone(site):
         async for attempt in Retry():
             with attempt:
                 assert "manual edit" in [note["kind"] for note in (await request(site))["notes"]]
-        assert b"# my edit" not in site.config.read_bytes()
+                assert b"# my edit" not in site.config.read_bytes()

@@ -168,6 +168,7 @@ async def test_problem_ends_with_its_cause(site: HAProxySite, monkeypatch, prepa
             with attempt:
                 healthy = await problems(site)
                 assert (healthy["severity"], healthy["verdict"], healthy["problem"]) == ("ok", "ok", "")
+                assert healthy["findings"] == []  # a finding of the start would never come back
         assert not healthy[key]
 
         for _ in range(2):

@@ -9,7 +9,7 @@ import trio
 from gossip.drain.health_query import HOST_HEALTH, NOTES, decode_notes
 from gossip.serf.queries import QueryRequest
 from lb.daemon.reloads import SettingsSource
-from lb.policy.view import ServerName
+from lb.policy.view import CheckState, ServerName
 from tests.integration.lb.daemon.daemon_harness import (
     records,
     request,
@@ -113,7 +113,10 @@ async def test_server_that_keeps_failing_for_a_moment_has_a_note(site):
         async for attempt in Retry():
             with attempt:
                 await wait_for_polls(scene, 1)
-                assert scene.balancer._haproxy.observer.latest.servers[name].is_down is is_down
+                server = scene.balancer._haproxy.observer.latest.servers[name]
+                # A server that awaits its first check is not up yet, so its failure would not count.
+                assert (server.is_down, server.is_usable) == (is_down, not is_down)
+                assert server.check.state is (CheckState.FAILED if is_down else CheckState.PASSED)
         await wait_for_polls(scene, 2)
 
     statuses, name = {}, ServerName("web", "a")

@@ -74,13 +74,17 @@ async def test_tcp_health_check_is_no_response_in_a_generated_file(site):
     async with web_servers("a") as ports, balancing(site) as scene:
         await scene.join_server("a", ports["a"])
         await scene.runs("a")
-        reporter = scene.balancer._control_plane._reporter
-        await reporter.read()
-        for request in [b""] * 5 + [b"nonsense\r\n\r\n"]:
+        observer = scene.balancer._core.target.haproxy.observer
+        await observer.view()
+        for _ in range(5):
             async with await trio.open_tcp_stream(HOST, site.port) as client:
-                await client.send_all(request)
                 await client.send_eof()
-                assert bool(await client.receive_some()) == bool(request)
+                assert not await client.receive_some()
+        async with await trio.open_tcp_stream(HOST, site.port) as client:
+            await client.send_all(b"nonsense\r\n\r\n")
+            assert await client.receive_some()
         async for attempt in Retry():
             with attempt:
-                assert (await reporter.read()).without_backend.from_haproxy == {"other 4xx": 1}
+                await observer.view()
+                counted = observer.error_rates.total(NO_BACKEND)  # unlike the recent counts, it never expires
+                assert (counted.total, counted.client_errors) == (1, 1)
