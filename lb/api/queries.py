@@ -71,11 +71,11 @@ class QueryHandlers:
 
     async def _digests(self) -> Digests:
         content, desired = await self._read_file(), self.applier.desired
-        return Digests(
-            file=file_digest(content) if content else "",
-            worker=await self._running(desired.config.digest_variable if desired else DIGEST_VARIABLE),
-            plan=file_digest(desired.content) if desired else "",
-        )
+        file = plan = file_digest(content) if content else ""
+        if desired is None or desired.content != content:
+            plan = file_digest(desired.content) if desired else ""
+        worker = await self._running(desired.config.digest_variable if desired else DIGEST_VARIABLE)
+        return Digests(file, worker, plan)
 
     async def _read_file(self) -> bytes:
         try:

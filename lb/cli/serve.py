@@ -33,6 +33,7 @@ from lb.daemon.reloads import SettingsSource
 from lb.daemon.supervision import make_supervisor, require_own_sockets, stop_haproxy
 from lb.haproxy.api.client import HAProxy
 from lb.settings.loader import Settings, load_haproxy_access, load_settings
+from lb.site.stored_settings import StoredSettings
 from lb.state_files.lock import DirectoryLock
 
 log = logging.getLogger("lb")
@@ -100,8 +101,9 @@ def main(
             log.warning(warning)
         try:
             digest = digest_settings({**overrides, **lb_overrides}, lb_config_file)
+            stored = StoredSettings(overrides, lb_overrides, config_files, lb_config_file)
             with ThreadJobs(queues=False):
-                return trio.run(run, settings, SettingsSource(load, digest, handler))
+                return trio.run(run, settings, SettingsSource(load, digest, handler, stored.read))
         # Write these messages through the log handler, because stderr itself could block.
         except ConfigError as error:
             handler.say(f"{PROGRAM}: {one_line(str(error))}")

@@ -3,7 +3,6 @@
 import logging
 import os
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
 from typing import NamedTuple
 
 import trio
@@ -35,12 +34,17 @@ from lb.status.lost_passwords import warn_about_lost_passwords
 log = logging.getLogger("lb")
 
 
+LoadSettings = Callable[[Mapping[str, str]], Settings]
+"""Takes the environment, and blocks."""
+
+
 class SettingsSource(NamedTuple):
     """Where the settings of a running load balancer come from."""
 
-    load: Callable[[Mapping[str, str]], Settings]  # takes the environment, and blocks
+    load: LoadSettings
     digest: str = ""  # of all sources at the start; see `lb.daemon.fast_start`
     log_handler: logging.Handler | None = None  # follows `log_level`
+    load_for_status: LoadSettings | None = None  # a cheaper `load`; see `lb.site.stored_settings`
 
 
 class Reloads:
@@ -66,19 +70,21 @@ class Reloads:
         return replace(config, retry_join=retry_join, retry_max_attempts=attempts)
 
     def load(self) -> LoadedSettings:
-        """Read the settings for the agent's `Reloader`. This method blocks."""
-        fresh = self._read(os.environ)
+        """Read the settings for the agent's `Reloader`, which each status calls too. This method blocks."""
+        fresh = self._read(os.environ, self._source.load_for_status)
         changed = changed_keys(self._current.site.settings, fresh.lb)
         live = [key for key in changed if key in LIVE_SETTINGS]
         needs_restart = [key for key in changed if key not in LIVE_SETTINGS]
-        return LoadedSettings(fresh.agent, partial(self._apply, fresh), live, needs_restart)
+        return LoadedSettings(fresh.agent, self._apply, live, needs_restart)
 
-    def _read(self, environ: Mapping[str, str]) -> Settings:
-        fresh = self._source.load(environ)
+    def _read(self, environ: Mapping[str, str], load: LoadSettings | None = None) -> Settings:
+        fresh = (load or self._source.load)(environ)
         check_not_removed(self._file, fresh.file)
         return fresh._replace(agent=self.with_seeds(fresh.agent))
 
-    async def _apply(self, fresh: Settings, accept: Accept) -> ReloadResult:
+    async def _apply(self, accept: Accept) -> ReloadResult:
+        # `load` has left out the warnings, and may have reused an earlier validation.
+        fresh = await trio.to_thread.run_sync(self._read, os.environ, abandon_on_cancel=True)
         running = self._applier.running
         result = await self._current.reload(fresh.lb, accept)
         self._file = fresh.file

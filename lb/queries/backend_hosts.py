@@ -15,9 +15,10 @@ back.
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import chain
 from typing import NamedTuple
 
 from gossip.drain.comparison import NO_ATTEMPTS, Attempts, is_clearly_worse
@@ -165,12 +166,6 @@ class BackendHosts:
         """Return the hosts with which `release` can be compared."""
         return [host for host in self.hosts.values() if host.release != release and host.is_undisturbed]
 
-    def stopped_releases(self) -> Iterator[StoppedRelease]:
-        """Yield the releases that have used up the limit."""
-        for release in sorted({host.release for host in self.hosts.values()}):
-            if len(hosts := self.taken_out_by(release)) >= self.limit:
-                yield StoppedRelease(self.name, release, tuple(host.name for host in hosts))
-
 
 @dataclass(eq=False)
 class Snapshot:
@@ -198,6 +193,27 @@ class Snapshot:
                 name, hosts, self.decisions.config.unavailable_limit(name, len(hosts))
             )
         return self._backends[name]
+
+    def stopped_releases(self, name: str) -> list[StoppedRelease]:
+        """Return the releases that have used up the limit of the backend `name`."""
+        if self._is_untroubled(name):  # the usual case, for speed
+            return []
+        backend, stopped = self.backend(name), []
+        for release in sorted({host.release for host in backend.hosts.values()}):
+            if len(hosts := backend.taken_out_by(release)) >= backend.limit:
+                stopped.append(StoppedRelease(name, release, tuple(host.name for host in hosts)))
+        return stopped
+
+    def _is_untroubled(self, backend: str) -> bool:
+        """Return whether `backend` lacks every fault for which a release can take out a host."""
+        planned, views, failed = self._planned[backend], self.servers or {}, 0
+        if any(holds or not planned.get(member) for member, holds in self._holds[backend].items()):
+            return False
+        for server in chain.from_iterable(planned.values()):
+            if views.get(server.full_name, _UNREAD).is_down or self.decisions.has_fault(server.key):
+                return False
+            failed += self.error_rates.recent(server.full_name, self.now).attempts.failed
+        return failed < STOP_CONFIDENCE.min_failed
 
     def unproven_backends(self) -> set[str]:
         """Return the backends for which `record_releases` has work. At rest, there are none."""

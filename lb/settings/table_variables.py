@@ -10,7 +10,7 @@ key may need another. A backend's name cannot be derived from a variable, which 
 
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from functools import cache, lru_cache
+from functools import cache
 from types import UnionType
 from typing import NamedTuple, get_args, get_type_hints
 
@@ -49,17 +49,12 @@ class TableKey(NamedTuple):
 
 def table_keys(backends: Iterable[str]) -> list[TableKey]:
     """Return the keys of all tables, for a site with `backends`. A key that ``[lb]`` also has is left out."""
-    return list(_table_keys(tuple(backends)))
-
-
-@lru_cache(maxsize=1)  # one load needs the keys a dozen times, and each status command loads the settings
-def _table_keys(backends: tuple[str, ...]) -> tuple[TableKey, ...]:
     taken = {*settings_of(LbConfig), *RENDER_ONLY}
     keys = [key for key in _keys_of(RenderConfig, ("haproxy",), "") if key.item.name not in taken]
     keys += _keys_of(HttpsSettings, ("https",), "https_")
     for name in backends:
         keys += _keys_of(BackendSettings, ("backend", name), f"backend_{_as_variable(name).lower()}_")
-    return tuple(keys)
+    return keys
 
 
 def _as_variable(text: str) -> str:

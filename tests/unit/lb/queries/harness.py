@@ -144,4 +144,4 @@ class Balancer:
         return Snapshot(self.decisions.snapshot, self.views, self.error_rates, self.queries.history, self.now)
 
     def stopped_releases(self):
-        return list(self.snapshot().backend("web").stopped_releases())
+        return self.snapshot().stopped_releases("web")
