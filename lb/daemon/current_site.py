@@ -85,7 +85,7 @@ class CurrentSite:
         if site is self.site:
             return
         moved = site.plan.static_servers.items() - self.site.plan.static_servers.items()
-        self._target.admin_states.forget_moved({ServerName(endpoint[0], name) for endpoint, name in moved})
+        self._target.admin_states.forget_removed({ServerName(endpoint[0], name) for endpoint, name in moved})
         self.site, before = site, self._controller.decisions.plan
         self._controller.reconfigure(site.plan)
         plan = self._controller.decisions.plan
