@@ -198,11 +198,12 @@ class Snapshot:
         """Return the releases that have used up the limit of the backend `name`."""
         if self._is_untroubled(name):  # the usual case, for speed
             return []
-        backend, stopped = self.backend(name), []
-        for release in sorted({host.release for host in backend.hosts.values()}):
-            if len(hosts := backend.taken_out_by(release)) >= backend.limit:
-                stopped.append(StoppedRelease(name, release, tuple(host.name for host in hosts)))
-        return stopped
+        backend = self.backend(name)
+        return [
+            StoppedRelease(name, release, tuple(host.name for host in hosts))
+            for release in sorted({host.release for host in backend.hosts.values()})
+            if len(hosts := backend.taken_out_by(release)) >= backend.limit
+        ]
 
     def _is_untroubled(self, backend: str) -> bool:
         """Return whether `backend` lacks every fault for which a release can take out a host."""

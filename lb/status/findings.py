@@ -123,6 +123,13 @@ def headline(backends: Sequence[BackendHealth], findings: Sequence[FindingRow]) 
     return HealthLine(parts[0].severity, "; ".join(texts))
 
 
+def with_details(findings: Iterable[FindingRow], highlight: str) -> tuple[FindingRow, ...]:
+    """Fill in the `detail` of each finding. The first line has the `highlight`, which may be a finding."""
+    return tuple(
+        replace(each, detail=each.remedy if each.text == highlight else each.note) for each in findings
+    )
+
+
 def notes(findings: Iterable[FindingRow]) -> tuple[NoteRow, ...]:
     """Return the likely causes among `findings`. Those that concern the whole site come first."""
     rows = [
@@ -227,10 +234,12 @@ def flapping_findings(events: Iterable[ServerEvent], now: float) -> Iterator[Fin
     """Yield a finding for each server that keeps going down while it is in rotation."""
     recent = (each for each in events if each.at > now - OUTAGE_WINDOW)
     outages = (each for each in recent if each.previous is ServerState.UP and each.state is ServerState.DOWN)
-    remedy = f"the application may keep crashing or running out of memory: {_READ_LOG}"
     for name, count in sorted(Counter(each.server for each in outages).items()):
         if count >= MIN_OUTAGES:
             text = f"{name.backend}: {name.server} went down {count} times in {duration_text(OUTAGE_WINDOW)}"
+            remedy = (
+                f"the application on {name.server} may keep crashing or running out of memory: read its log"
+            )
             yield FindingRow(NoteKind.FLAPPING, name.backend, text, remedy)
 
 

@@ -11,7 +11,7 @@ from gossip.system.wall_clock import MILLISECONDS, WallClock, duration
 from gossip.text.phrases import counted, duration_text
 from lb.policy.assessment import AssessedPoll
 from lb.policy.decision import Note, Topic
-from lb.policy.explain import phrases
+from lb.policy.explain import EXPLANATIONS, phrases
 from lb.policy.plan import Server, ServerKey
 from lb.policy.rotation import Cause, Exclusion
 from lb.policy.rules import WaitReason
@@ -141,7 +141,7 @@ class ServerRows:
         elif view is not None and view.check.has_timed_out and view.is_usable:
             details.append("busy: its health check times out, but it is kept in rotation")
         exclusions = self._decisions.exclusions(server.key)
-        causes = phrases(exclusions, server.member)
+        causes = _causes(exclusions, server.member)
         if view is not None and view.is_drained and server.host:
             details.append(
                 drain_text(causes or IN_HAPROXY, view.requests, self._drained_for(exclusions, view))
@@ -163,6 +163,12 @@ def drain_text(causes: str, requests: int, seconds: float) -> str:
     if requests:
         return f"draining, {counted(requests, 'request')} left, {causes}"
     return f"drained for {duration_text(seconds)} {causes}"
+
+
+def _causes(exclusions: Sequence[Exclusion], member: str) -> str:
+    """Return what has drained a server. Each display lists the holds with their remedies separately."""
+    texts = (EXPLANATIONS[each.cause].phrase if each.hold else phrases([each], member) for each in exclusions)
+    return " and ".join(dict.fromkeys(texts))
 
 
 def _note_code(note: Note) -> str:

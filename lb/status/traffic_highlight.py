@@ -1,16 +1,36 @@
 """Chooses the fact that the first line of the status adds to its severity. No I/O.
 
-The largest difference or change is the one that concerns the most responses per second. Improvements are
-left out, and so is whatever the headline already says.
+The largest difference or change is the one that concerns the most responses per second. A host that is lost,
+hangs or keeps crashing concerns its whole share of the backend's responses. Improvements are left out, and so
+is whatever the headline already says.
 """
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Container, Iterator
+from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from gossip.drain.health_query import Severity
 from gossip.drain.holds import Kind, Phase
+from gossip.drain.thresholds import MIN_BACKLOG, MIN_COMPARED_RESPONSES, PILE_UP_FACTOR
 from gossip.system.wall_clock import MILLISECONDS
 from gossip.text.phrases import duration_text
-from lb.status.model import BalancerStatus, Measure, TrafficChangeRow, TrafficRow
+from lb.policy.assessment import AssessedPoll
+from lb.policy.decision import Reason
+from lb.policy.plan import ServerKey
+from lb.status.findings import MIN_OUTAGES, OUTAGE_WINDOW
+from lb.status.model import (
+    BackendRow,
+    BalancerStatus,
+    DifferenceRow,
+    Measure,
+    NoteKind,
+    ServerRow,
+    TrafficChangeRow,
+    TrafficRow,
+)
+from lb.status.traffic_text import age_text
 
 MIN_STEADY_RATE = 2.0
 """Responses per second. Lower traffic comes and goes with single visitors."""
@@ -21,23 +41,110 @@ LONG_DEPLOY = 120.0
 _ACTIVE_PHASES = (Phase.DRAINING, Phase.RUNNING, Phase.CHECKING)
 
 
-def highlight(status: BalancerStatus, now: int) -> str:
-    """Return the largest current difference or change, or "". `now` is in milliseconds since 1970."""
-    if status.caveat:
-        return status.caveat
-    if candidates := [*_differences(status), *_changes(status)]:
+class _Candidate(NamedTuple):
+    """A text for the first line. `size` is in responses per second. `fact` is the row that says the same."""
+
+    text: str
+    size: float = 0.0
+    fact: DifferenceRow | TrafficChangeRow | None = None
+
+
+def with_highlight(
+    status: BalancerStatus, poll: AssessedPoll, hung: Container[ServerKey], now: float
+) -> BalancerStatus:
+    """Add the highlight to `status`, and mark the facts that are stated. `now` is in seconds since 1970."""
+    candidates = [*_hosts(status, poll, hung, now), *_differences(status), *_changes(status, now)]
+    if status.caveat or not candidates:
+        chosen = _Candidate(status.caveat or _long_deploy(status, now))
+    else:
         # If one server explains a change, both are about equally large. The server says more.
-        largest = max(size for size, _ in candidates)
-        return next(text for size, text in candidates if size >= NEARLY_AS_LARGE * largest)
+        largest = max(each.size for each in candidates)
+        chosen = next(each for each in candidates if each.size >= NEARLY_AS_LARGE * largest)
+    return replace(
+        status,
+        highlight=chosen.text,
+        servers=tuple(_mark_differences(each, chosen) for each in status.servers),
+        backends=tuple(_mark_changes(each, chosen) for each in status.backends),
+    )
+
+
+def _mark_differences(server: ServerRow, chosen: _Candidate) -> ServerRow:
+    row = server.recent_traffic
+    if row is None or not row.differences:
+        return server
+    marked = (
+        replace(each, is_stated=each is chosen.fact or (server.is_failing and each.measure == Measure.ERRORS))
+        for each in row.differences
+    )
+    return replace(server, recent_traffic=replace(row, differences=tuple(marked)))
+
+
+def _mark_changes(backend: BackendRow, chosen: _Candidate) -> BackendRow:
+    row, is_failing = backend.recent_traffic, backend.is_failing or bool(backend.failing_servers)
+    if row is None:
+        return backend
+    marked = (
+        replace(each, is_stated=each is chosen.fact or (is_failing and each.measure == Measure.ERRORS))
+        for each in row.changes
+    )
+    return replace(backend, recent_traffic=replace(row, changes=tuple(marked)))
+
+
+def _long_deploy(status: BalancerStatus, now: float) -> str:
     for hold in status.holds:
-        seconds = (now - hold.since) / MILLISECONDS
-        if hold.kind == Kind.DEPLOY and hold.phase in _ACTIVE_PHASES and seconds >= LONG_DEPLOY:
-            return f"the deploy on {hold.member} has not ended after {duration_text(seconds)}"
+        is_long = now >= hold.since / MILLISECONDS + LONG_DEPLOY
+        if hold.kind == Kind.DEPLOY and hold.phase in _ACTIVE_PHASES and is_long:
+            return f"the deploy on {hold.member} has not ended after {age_text(hold.since, now)}"
     return ""
 
 
-def _differences(status: BalancerStatus) -> Iterator[tuple[float, str]]:
-    """Yield the responses per second that each server's difference concerns, and its text."""
+def _hosts(
+    status: BalancerStatus, poll: AssessedPoll, hung: Container[ServerKey], now: float
+) -> Iterator[_Candidate]:
+    """Yield the faults of single hosts that change no severity, because the other hosts serve."""
+    faults = [(each.subject, each.text) for each in status.findings if each.kind == NoteKind.FLAPPING]
+    faults += _removals(status, now)
+    for server in status.servers:
+        if server.gossip == "failed":
+            faults.append((server.backend, f"the agent of {server.member} has failed"))
+        elif (server.member, server.backend, server.instance) in hung:
+            faults.append((server.backend, f"{server.member} has stopped responding in {server.backend}"))
+    backends = {each.name: each for each in status.backends if each.severity is not Severity.CRITICAL}
+    for name, each in backends.items():
+        if each.severity is Severity.OK:  # otherwise the headline may say that requests pile up
+            faults += ((name, text) for text in _pile_ups(name, poll))
+    for name, text in faults:
+        if (backend := backends.get(name)) is not None:
+            yield _Candidate(text, (backend.responses_per_second or 0) / max(1, backend.servers))
+
+
+def _removals(status: BalancerStatus, now: float) -> Iterator[tuple[str, str]]:
+    """Yield the backend and a text for each server that was recently lost, or keeps being removed."""
+    recent = [each for each in status.changes if now < each.at / MILLISECONDS + OUTAGE_WINDOW]
+    latest = {each.server: each for each in reversed(recent)}
+    counts = Counter(each.server for each in recent if each.what == "removed")
+    for server, count in counts.items():
+        backend, last = server.partition("/")[0], latest[server]
+        if count >= MIN_OUTAGES:
+            times = f"{count} times in {duration_text(OUTAGE_WINDOW)}"
+            yield backend, f"{last.member} was removed from {backend} {times}"
+        elif last.what == "removed" and last.reason == Reason.FAILED:
+            age = age_text(last.at, now)
+            yield backend, f"{last.member} has failed, and was removed from {backend} {age} ago"
+
+
+def _pile_ups(backend: str, poll: AssessedPoll) -> Iterator[str]:
+    """Yield a text for each server that is so slow that it has too few response times to compare."""
+    servers = poll.backend(backend).servers
+    of_all = sum(each.waiting for each in servers.values())
+    for name, server in servers.items():
+        if server.waiting < MIN_BACKLOG or server.recent.total >= MIN_COMPARED_RESPONSES or len(servers) < 2:
+            continue
+        if server.waiting >= PILE_UP_FACTOR * (of_all - server.waiting) / (len(servers) - 1):
+            yield f"{server.waiting} requests wait for a response from {name.server} in {backend}"
+
+
+def _differences(status: BalancerStatus) -> Iterator[_Candidate]:
     severities = {backend.name: backend.severity for backend in status.backends}
     for server in status.servers:
         row = server.recent_traffic
@@ -46,19 +153,27 @@ def _differences(status: BalancerStatus) -> Iterator[tuple[float, str]]:
         for each in row.differences:
             if _is_news(severities.get(server.backend), each.measure):
                 text = f"{server.member} differs in {server.backend} ({each.text})"
-                yield _concerned(row, each.measure, each.peers, each.own), text
+                yield _Candidate(text, _concerned(row, each.measure, each.peers, each.own), each)
 
 
-def _changes(status: BalancerStatus) -> Iterator[tuple[float, str]]:
-    """Yield the responses per second that each backend's change concerns, and its text."""
+def _changes(status: BalancerStatus, now: float) -> Iterator[_Candidate]:
+    # One slow server raises the mean of all responses, so that change would seem larger than its cause.
+    with_slow_server = {server.backend for server in status.servers if _is_slower(server)}
     for backend in status.backends:
         row = backend.recent_traffic
         if row is None:
             continue
         for change in row.changes:
+            if change.measure == Measure.RESPONSE_TIME and backend.name in with_slow_server:
+                continue
             if _is_news(backend.severity, change.measure) and _is_notable(change) and _lasts(change, row):
-                text = f"{change.text} in {backend.name}"
-                yield _concerned(row, change.measure, change.before, change.after), text
+                text = f"{change.text} in {backend.name} ({age_text(change.at, now)} ago)"
+                yield _Candidate(text, _concerned(row, change.measure, change.before, change.after), change)
+
+
+def _is_slower(server: ServerRow) -> bool:
+    differences = server.recent_traffic.differences if server.recent_traffic else ()
+    return any(each.measure == Measure.RESPONSE_TIME for each in differences)
 
 
 def _is_news(severity: Severity | None, measure: str) -> bool:

@@ -1,17 +1,18 @@
 """Adds the facts about traffic and its history to the status, and words them for other hosts. No I/O."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 
 from msgspec.structs import replace
 
-from gossip.system.wall_clock import WallClock
+from gossip.system.wall_clock import MILLISECONDS, WallClock
 from lb.haproxy.render.routes import NO_ROUTE
 from lb.policy.assessment import AssessedPoll
 from lb.policy.error_rate import ErrorRates
+from lb.policy.plan import ServerKey
 from lb.policy.view import NO_BACKEND, ServerName, WorkerView
 from lb.status.model import BalancerStatus, Measure, TrafficRow
 from lb.status.traffic_facts import backend_traffic, server_traffic, traffic_without_backend
-from lb.status.traffic_highlight import highlight
+from lb.status.traffic_highlight import with_highlight
 from lb.status.traffic_history import (
     SAMPLE_TIME,
     Reading,
@@ -20,7 +21,7 @@ from lb.status.traffic_history import (
     last_changes,
     sample_row,
 )
-from lb.status.traffic_text import caveat_text, changes_text, unstated_changes, unstated_differences
+from lb.status.traffic_text import caveat_text, changes_text, differences_text
 
 MAX_HISTORIES = 20
 """Backends whose samples are in the status, worst first. Each adds up to 10 kB to every response."""
@@ -38,8 +39,10 @@ class TrafficReport:
         poll = AssessedPoll(self._rates, view, now, SAMPLE_TIME)
         self.history.record({name: self._reading(name, poll) for name in (*backends, NO_BACKEND)}, now)
 
-    def add_to(self, status: BalancerStatus, poll: AssessedPoll, clock: WallClock) -> BalancerStatus:
-        """Return `status` with the facts about its servers and backends."""
+    def add_to(
+        self, status: BalancerStatus, poll: AssessedPoll, clock: WallClock, hung: Container[ServerKey] = ()
+    ) -> BalancerStatus:
+        """Return `status` with the facts about its traffic. The `hung` servers are drained for that fault."""
 
         def with_history(row: TrafficRow, name: str, *, has_samples: bool) -> TrafficRow:
             samples = self.history.samples(name, self._reading(name, poll), poll.now)
@@ -72,7 +75,7 @@ class TrafficReport:
             ),
             without_backend=without_backend,
         )
-        return replace(status, highlight=highlight(status, clock.now))
+        return with_highlight(status, poll, hung, clock.now / MILLISECONDS)
 
     def _reading(self, name: str, poll: AssessedPoll) -> Reading:
         if name == NO_BACKEND:
@@ -85,11 +88,10 @@ class TrafficReport:
 def main_facts(status: BalancerStatus, now: float) -> Iterator[str]:
     """Yield the facts that ``gossip status`` shows, worst backend first. `now` is in seconds since 1970."""
     for server in status.servers:
-        for difference in unstated_differences(server):
-            yield f"{server.backend} on {server.member}: {difference.text}"
-    rows = [(each.name, each.recent_traffic, unstated_changes(each)) for each in status.backends]
+        yield from (f"{server.backend} on {server.member}: {text}" for text in differences_text(server))
+    rows = [(each.name, each.recent_traffic) for each in status.backends]
     if status.without_backend is not None and status.without_backend.responses:
-        rows.insert(1, ("without a backend", status.without_backend, list(status.without_backend.changes)))
-    for name, row, changes in rows:
+        rows.insert(1, ("without a backend", status.without_backend))
+    for name, row in rows:
         if row is not None:
-            yield f"{name}: {'; '.join((row.text, *changes_text(changes, now)))}"
+            yield f"{name}: {'; '.join((row.text, *changes_text(row.changes, now)))}"

@@ -5,15 +5,7 @@ from collections.abc import Iterator, Sequence
 from gossip.drain.health_query import percent
 from gossip.system.wall_clock import MILLISECONDS
 from gossip.text.phrases import duration_text
-from lb.status.model import (
-    BackendRow,
-    DifferenceRow,
-    Measure,
-    OwnResponse,
-    ServerRow,
-    TrafficChangeRow,
-    TrafficRow,
-)
+from lb.status.model import Measure, OwnResponse, ServerRow, TrafficChangeRow, TrafficRow
 
 MIN_OWN_RESPONSES = 3
 """Fewer are not mentioned. A response that is still being sent can make two counters differ."""
@@ -81,24 +73,20 @@ def change_text(measure: Measure, before: float, after: float) -> str:
 
 
 def changes_text(changes: Sequence[TrafficChangeRow], now: float) -> Iterator[str]:
-    """Yield one text for all `changes`, if there are any. `now` is in seconds since 1970."""
-    if changes:
-        yield "; ".join(
-            f"{each.text} ({duration_text(now - each.at / MILLISECONDS)} ago)" for each in changes
-        )
+    """Yield one text for the `changes` that are not stated elsewhere. `now` is in seconds since 1970."""
+    if texts := [f"{each.text} ({age_text(each.at, now)} ago)" for each in changes if not each.is_stated]:
+        yield "; ".join(texts)
 
 
-def unstated_differences(server: ServerRow) -> list[DifferenceRow]:
-    """Return how `server` differs from its peers, apart from the errors that a finding already states."""
+def differences_text(server: ServerRow) -> list[str]:
+    """Return how `server` differs from its peers, unless that is stated elsewhere."""
     differences = server.recent_traffic.differences if server.recent_traffic else ()
-    return [each for each in differences if not (server.is_failing and each.measure == Measure.ERRORS)]
+    return [each.text for each in differences if not each.is_stated]
 
 
-def unstated_changes(backend: BackendRow) -> list[TrafficChangeRow]:
-    """Return the changes of the traffic of `backend`, apart from the errors that a finding already states."""
-    changes = backend.recent_traffic.changes if backend.recent_traffic else ()
-    is_stated = backend.is_failing or bool(backend.failing_servers)
-    return [each for each in changes if not (is_stated and each.measure == Measure.ERRORS)]
+def age_text(moment: int, now: float) -> str:
+    """Return how long ago `moment` (ms since 1970) was, in its largest unit. `now` is in seconds."""
+    return duration_text(now - moment / MILLISECONDS)
 
 
 def _value_text(measure: Measure, value: float) -> str:

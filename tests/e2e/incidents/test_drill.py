@@ -90,7 +90,7 @@ def cloned_name(drill):
     second_host(drill).start_agent(name="web-1")
 
 
-@incident("by gossip drain .run 'gossip undrain")
+@incident("by gossip drain.* run on web-2: gossip undrain")
 def forgotten_drain(drill):
     drill.start()
     drill.visit()

@@ -23,6 +23,7 @@ class Agent:
 
     def __init__(self, capsys):
         self.balancers, self.acks, self.queries = (BALANCER,), ["lb"], []
+        self.note = "a cause"
         self._capsys = capsys
 
     def output(self, *words, code=0):
@@ -34,7 +35,7 @@ class Agent:
         bodies = {
             "overview": Overview("web", members=self.balancers),
             "doctor": Diagnosis("web", 1, 1),
-            "notes": Notes(("a cause",)),
+            "notes": Notes((self.note,)),
             "stats": Stats({}),
             "members": MemberList(tuple(member(name, {}) for name in ("lb", "web", "db"))),
         }
@@ -62,6 +63,13 @@ def test_status_shows_the_notes_and_the_recent_traffic(agent):
     text = agent.output("status")
     assert text.startswith(
         "OK: shop, but 4xx rose\naccording to lb\nnote: a cause\n\nrecent traffic\n  9 responses/s\n"
+    )
+
+
+def test_note_does_not_repeat_the_first_line(agent):
+    agent.note = "at lb, 4xx rose; a remedy"
+    assert agent.output("status").startswith(
+        "OK: shop, but 4xx rose\naccording to lb\nnote: at lb, a remedy\n"
     )
 
 

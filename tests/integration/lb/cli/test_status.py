@@ -3,7 +3,8 @@
 import pytest
 
 from lb.cli import run
-from lb.cli.format_status import WIDTH, age, format_status, read_status
+from lb.cli.format_status import WIDTH, format_status, read_status
+from lb.status.traffic_text import age_text
 from tests.integration.lb.cli.cli_runner import DETECTS_FAILURES, CliRunner, metric
 from tests.support.agents import free_block
 from tests.support.forked import Forked
@@ -150,12 +151,12 @@ def test_an_ordinary_change_is_no_difference_and_a_failed_render_is_not_the_desi
     changing = text_of({**RESPONSE, "digests": {"file": "b", "worker": "a", "plan": "b"}})
     assert "a change is being applied" in changing
     finding = {"kind": "configuration", "subject": "", "text": "stuck", "severity": "warning"}
-    findings = [finding | {"cause": "no render", "since": int(NOW - 30) * 1000}]
+    findings = [finding | {"detail": "no render", "since": int(NOW - 30) * 1000}]
     stuck = text_of({**RESPONSE, "problem": "no render", "findings": findings})
     assert "note: no render (began 30 s ago)\n" in stuck
     assert "HAProxy runs an earlier configuration" in stuck
 
 
 def test_ages_have_one_unit():
-    response = [age(int((NOW - seconds) * 1000), NOW) for seconds in (-5, 119, 120, 7200, 200_000)]
+    response = [age_text(int((NOW - seconds) * 1000), NOW) for seconds in (-5, 119, 120, 7200, 200_000)]
     assert response == ["0 s", "119 s", "2 min", "2 h", "2 d"]

@@ -1,7 +1,6 @@
 """What the status commands and ``gossip-lb undrain`` say about deploys, drains and releases."""
 
 import json
-import re
 import signal
 
 import pytest
@@ -22,11 +21,16 @@ def assert_both_drains_are_named(operator, balancer, host):
         return next(each for each in json.loads(balancer.get("/v1/lb"))["servers"] if each["name"] == "web-2")
 
     operator.run_command("drain", "web-2")
-    dashboard = row()["detail"]
-    advice = re.findall("run '(.*?)'", dashboard)
-    assert advice == ["gossip undrain --service web", "gossip-lb undrain web-2"]
-    for text in (operator.status_text(), host.gossip("status").stdout, operator.run_command("unfreeze")):
-        assert all(command in " ".join(text.split()) for command in advice), text
+    advice = ["gossip undrain --service web", "gossip-lb undrain web-2"]
+    for attempt in Retry():
+        with attempt:
+            assert f"by gossip drain and by an operator (run '{advice[1]}'" in row()["detail"]
+            for text in (
+                operator.status_text(),
+                host.gossip("status").stdout,
+                operator.run_command("unfreeze"),
+            ):
+                assert [" ".join(text.split()).count(command) for command in advice] == [1, 1], text
     on_host = host.gossip(*advice[0].split()[1:])
     assert advice[1] in on_host.stdout + on_host.stderr
     assert not row()["gets_requests"]
@@ -57,10 +61,11 @@ def test_advice_names_what_keeps_a_server_out_and_never_overrides_a_deploy(tmp_p
         host.signal_application(signal.SIGKILL)
         (host.folder / "fail").touch()
         deploy.wait(TIMEOUT)
-        eventually(lambda: "deploy failed on web-2" in operator.status()["headline"], TIMEOUT, "the failure")
+        stopped = "web: release v42 is stopped, because it failed on web-2"
+        eventually(lambda: stopped in operator.status()["headline"], TIMEOUT, "the failure")
+        eventually(lambda: operator.status()["holds"][0]["phase"] == "failed", TIMEOUT, "the failed hold")
         assert "roll back or deploy a fix; if this release works after all, run 'gossip undrain" in undrain()
 
-        assert "web: release v42 is stopped, because it failed on web-2" in operator.status()["headline"]
         eventually(lambda: "failed: " in other.gossip("status").stdout, TIMEOUT, "the failure at web-1")
         for attempt in Retry():
             with attempt:
@@ -71,6 +76,10 @@ def test_advice_names_what_keeps_a_server_out_and_never_overrides_a_deploy(tmp_p
                 ):
                     assert "web: v41 on 1 of 2 hosts, v42 on 1" in text
                     assert "web-2: deploy of web (v42): failed: the command exited with 7" in text
+                for output in (operator.status_text(), host.gossip("status").stdout):
+                    text = " ".join(output.split())
+                    counts = [text.count(each) for each in ("failed on web-2", "exited with 7", "roll back")]
+                    assert counts == [1, 1, 1], text
                 assert metric(balancer, 'gossip_lb_release_hosts{backend="web",release="v42"}') == 1
                 assert metric(balancer, 'gossip_lb_backend_stopped_releases{backend="web"}') == 1
 

@@ -4,8 +4,10 @@ import json
 import re
 
 import pytest
+from msgspec import to_builtins
 
 from lb.cli.format_status import format_status, read_status
+from lb.status.model import HoldRow
 from tests.support.paths import ROOT
 from tests.unit.lb.status.examples import example
 
@@ -104,9 +106,9 @@ def test_each_finding_is_stated_once():
         return {"kind": "backend", "subject": "", "text": text, "severity": "warning"} | keys
 
     findings = [
-        finding("shop fails", cause="a cause", remedy="a remedy", since=1000, is_in_headline=True),
+        finding("shop fails", detail="a cause; a remedy", since=1000, is_in_headline=True),
         finding("a fourth problem"),
-        finding("an observation", remedy="a hint", severity="ok"),
+        finding("an observation", detail="an observation; a hint", severity="ok"),
     ]
     backend = STATUS["backends"][0] | {"name": "shop", "severity": "warning", "summary": "shop fails"}
     lines = lines_of(severity="warning", headline="shop fails", findings=findings, backends=[backend])
@@ -119,16 +121,34 @@ def test_each_finding_is_stated_once():
     assert "backend shop (warning)" in lines
 
 
-@pytest.mark.parametrize(("is_failing", "count"), [(False, 2), (True, 0)])
-def test_errors_of_a_failing_server_are_no_difference_and_no_change(is_failing, count):
-    difference = {"measure": "5xx", "own": 1, "peers": 0, "text": "errors differ"}
-    change = {"at": 0, "measure": "5xx", "before": 0, "after": 1, "text": "errors rose"}
-    facts = {
-        "is_failing": is_failing,
-        "recent_traffic": TRAFFIC | {"differences": [difference], "changes": [change]},
+@pytest.mark.parametrize(("is_stated", "count"), [(False, 2), (True, 0)])
+def test_stated_difference_and_change_are_not_repeated(is_stated, count):
+    difference = {"measure": "5xx", "own": 1, "peers": 0, "text": "errors differ", "is_stated": is_stated}
+    change = {
+        "at": 0,
+        "measure": "5xx",
+        "before": 0,
+        "after": 1,
+        "text": "errors rose",
+        "is_stated": is_stated,
     }
+    facts = {"recent_traffic": TRAFFIC | {"differences": [difference], "changes": [change]}}
     lines = lines_of(servers=[SERVER | facts], backends=[STATUS["backends"][0] | facts])
     assert " ".join(lines).count("errors ") == count
+
+
+def test_last_changes_leave_out_the_current_phase_of_a_hold():
+    hold = to_builtins(HoldRow("a", "1", "drain", "running", "web", 0, "drain: drained", "gossip undrain"))
+    events = [
+        {"at": 0, "member": "a", "phase": "", "text": f"drain: {each}"} for each in ("drained", "draining")
+    ]
+    text = " ".join(lines_of(holds=[hold], hold_events=events))
+    assert (text.count("drain: drained"), text.count("drain: draining")) == (1, 1)
+
+
+def test_backend_has_its_summary_unless_a_finding_states_it():
+    backend = STATUS["backends"][0] | {"name": "shop", "severity": "critical", "summary": "shop fails"}
+    assert "backend shop fails" in lines_of(backends=[backend])
 
 
 def test_change_of_the_requests_without_a_backend_is_shown_after_they_have_ended():

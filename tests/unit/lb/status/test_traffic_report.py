@@ -1,5 +1,7 @@
 """The facts about traffic, from HAProxy's statistics to the words of the status."""
 
+import re
+
 import pytest
 from msgspec.structs import replace
 
@@ -10,8 +12,10 @@ from lb.cli.format_status import WIDTH, format_status
 from lb.haproxy.api import show_stat
 from lb.policy.assessment import AssessedPoll
 from lb.policy.error_rate import ErrorRates
-from lb.policy.view import Traffic, WorkerIdentity, WorkerView
-from lb.status.model import BackendRow, CommandStatus, Digests, HoldRow, ServerRow
+from lb.policy.view import AttemptCounters, ServerName, ServerView, Traffic, WorkerIdentity, WorkerView
+from lb.status.findings import flapping_findings, with_details
+from lb.status.model import BackendRow, ChangeRow, CommandStatus, Digests, HoldRow, ServerRow
+from lb.status.server_history import ServerEvent, ServerState
 from lb.status.traffic_report import TrafficReport, main_facts
 from tests.support.exchanges.model import BACKEND, FRONTEND, NO_ROUTE, Statistics
 
@@ -23,6 +27,12 @@ class Site:
         self.rates, self.now, self.pid, self.servers = ErrorRates(), 0, 1, list(servers)
         self.report, self.haproxy = TrafficReport(self.rates), Statistics()
         self.down, self.severity, self.holds = set(), Severity.OK, ()
+        self.backend, self.rows, self.rest, self.hung = (
+            {},
+            {},
+            {},
+            set(),
+        )  # what differs from a healthy status
         self.run(1)
 
     def healthy(self, count=3):
@@ -46,23 +56,24 @@ class Site:
         backend = BackendRow(name="web", severity=self.severity, summary="web", routes=(), **numbers, **rates)
         row = {"backend": "web", "address": "", "gossip": "alive", "haproxy": "UP", "sessions": 0, "since": 1}
         servers = tuple(
-            ServerRow(name=each, member=each, notes=(), share=33.3, **row) for each in self.servers
+            ServerRow(name=each, member=each, notes=(), share=33.3, **row | self.rows.get(each, {}))
+            for each in self.servers
         )
         texts = dict.fromkeys(("phase", "waits_for", "remedy", "problem"), "")
         rest = {"since": 1, "drifted": {}, "changes": (), "digests": Digests("a", "a", "a"), "frozen": None}
         status = CommandStatus(
             severity=Severity.OK,
             headline="web",
-            backends=(backend,),
+            backends=(replace(backend, **self.backend),),
             servers=servers,
             holds=self.holds,
             verdict="ok",
             drained=(),
             **texts,
-            **rest,
+            **rest | self.rest,
         )
         return self.report.add_to(
-            status, AssessedPoll(self.rates, self.view, self.now), WallClock(self.now, self.now)
+            status, AssessedPoll(self.rates, self.view, self.now), WallClock(self.now, self.now), self.hung
         )
 
     @property
@@ -106,7 +117,16 @@ def test_server_that_differs_from_its_peers_is_named(odd, text):
     site.run(30, *site.healthy(), odd)
     assert site.differences == {"b": [text]}
     assert text in " ".join(format_status(site.status, site.now).split())
-    assert next(main_facts(site.status, site.now)) == f"web on b: {text}"
+    assert site.status.highlight == f"b differs in web ({text})"
+
+
+def test_only_the_differences_that_the_first_line_lacks_are_listed():
+    site = Site()
+    site.run(30, *site.healthy(), ("b", 404, 9), ("c", 302, 1))
+    assert " ".join(format_status(site.status, site.now).split()).count("4xx: 75% here") == 1
+    assert [fact for fact in main_facts(site.status, site.now) if " here" in fact] == [
+        "web on c: 3xx: 25% here, 0% at the other servers"
+    ]
 
 
 @pytest.mark.parametrize(
@@ -219,7 +239,118 @@ def test_first_line_names_the_largest_current_difference_or_change(after, text):
     site = Site()
     site.run(100, ("a", 200, 9))
     site.run(60, *after)
+    assert re.sub(r" \(\d+ s ago\)$", "", site.status.highlight) == text
+    change = text.removesuffix(" in web")
+    assert not text or " ".join(format_status(site.status, site.now).split()).count(change) == 1
+
+
+def test_first_line_names_a_slow_server_instead_of_the_mean_that_it_raises():
+    site = Site()
+    site.run(100, *site.healthy())
+    site.run(60, ("a", 200, 3), ("b", 200, 3, 5000), ("c", 200, 3))
+    assert site.changes[0].startswith("response time rose")
+    assert site.status.highlight.startswith("b differs in web (response time: 5 s here")
+
+
+def test_errors_that_a_finding_states_are_no_difference_and_no_change():
+    site = Site()
+    site.severity, site.rows["b"] = Severity.WARNING, {"is_failing": True}
+    site.backend = {"failing_servers": ("b",)}
+    site.run(100, *site.healthy())
+    site.run(60, *site.healthy(2), ("b", 500, 3))
+    assert "5xx: " in site.differences["b"][0]
+    assert "5xx rose" in site.changes[0]
+    assert not re.search("5xx: |5xx rose", format_status(site.status, site.now))
+
+
+def removals(*events):
+    """Return the changes of the server d. Each event has its age in seconds at time 1,000, and a reason."""
+    what = {"arrived": "added"}
+    return tuple(
+        ChangeRow(1000 * (1000 - age), "web/d", "d", what.get(reason, "removed"), reason, "", (), 0)
+        for age, reason in events
+    )
+
+
+@pytest.mark.parametrize(
+    ("events", "text"),
+    [
+        ([(40, "failed")], "d has failed, and was removed from web 40 s ago"),
+        ([(599, "failed")], "d has failed, and was removed from web 9 min ago"),
+        ([(600, "failed")], ""),
+        ([(10, "arrived"), (40, "failed")], ""),
+        ([(40, "left")], ""),
+        ([(10, "left"), (20, "left")], ""),
+        (
+            [(5, "arrived"), (10, "left"), (20, "left"), (30, "left")],
+            "d was removed from web 3 times in 10 min",
+        ),
+    ],
+)
+def test_first_line_names_a_host_that_is_lost_or_keeps_leaving(events, text):
+    site = Site()
+    site.now, site.rest = 1000, {"changes": removals(*events)}
     assert site.status.highlight == text
+    site.severity = Severity.CRITICAL
+    assert site.status.highlight == ""
+
+
+@pytest.mark.parametrize(("rejected", "start"), [(3, "d has failed"), (21, "4xx rose")])
+def test_lost_host_counts_with_its_share_of_the_responses(rejected, start):
+    site = Site()
+    site.now, site.rest = 840, {"changes": removals((40, "failed"))}
+    site.backend = {"servers": 3, "responses_per_second": 30}
+    site.run(100, ("a", 200, 30))
+    site.run(60, ("a", 200, 30 - rejected), ("a", 404, rejected))
+    assert site.status.highlight.startswith(start)
+
+
+def test_first_line_names_a_failed_agent_and_a_hung_server():
+    site = Site()
+    site.hung = {("c", "web", "")}
+    assert site.status.highlight == "c has stopped responding in web"
+    site.rows["b"] = {"gossip": "failed"}
+    assert site.status.highlight == "the agent of b has failed"
+
+
+def test_first_line_names_a_crashing_server_and_the_note_adds_only_the_remedy():
+    site = Site()
+    events = [ServerEvent(0, ServerName("web", "b"), ServerState.DOWN, ServerState.UP, "")] * 3
+    site.rest = {"findings": tuple(flapping_findings(events, 1))}
+    status = site.status
+    text = format_status(replace(status, findings=with_details(status.findings, status.highlight)), 1)
+    assert text.startswith("OK: web, but web: b went down 3 times in 10 min\nnote: the application on b")
+
+
+@pytest.mark.parametrize(
+    ("waiting", "responses", "is_named"),
+    [
+        ((0, 8), 4, True),
+        ((0, 7), 4, False),
+        ((0, 8), 5, False),
+        ((2, 8), 0, True),
+        ((3, 8), 0, False),
+        ((8,), 0, False),
+    ],
+)
+def test_first_line_names_a_server_that_is_too_slow_to_have_a_response_time(waiting, responses, is_named):
+    def view(at, counts):
+        servers = {
+            ServerName("web", f"s{number}"): ServerView(
+                Traffic.ACTIVE,
+                requests=count,
+                responses=at * responses,
+                attempts=AttemptCounters(count + at * responses),
+            )
+            for number, count in enumerate(counts)
+        }
+        return WorkerView(WorkerIdentity(2, 0), 1 + at, servers)
+
+    site = Site()
+    site.rates.observe(view(0, [0] * len(waiting)))
+    site.view = view(1, waiting)
+    site.rates.observe(site.view)
+    assert site.status.highlight == ("8 requests wait for a response from s1 in web" if is_named else "")
 
 
 def test_first_line_names_no_improvement_and_no_single_visitor():
@@ -299,7 +430,7 @@ def test_change_of_the_response_time_is_shown_with_its_age():
     site = Site("a")
     site.run(60, ("a", 200, 2, 100))
     site.run(130, ("a", 200, 2, 2000))
-    assert "response time rose from 100 ms to 2 s (2 min ago)" in format_status(site.status, site.now)
+    assert "response time rose from 100 ms to 2 s in web (2 min ago)" in format_status(site.status, site.now)
 
 
 def test_only_the_last_change_of_a_measure_is_shown():
