@@ -123,7 +123,8 @@ def test_server_that_differs_from_its_peers_is_named(odd, text):
 def test_only_the_differences_that_the_first_line_lacks_are_listed():
     site = Site()
     site.run(30, *site.healthy(), ("b", 404, 9), ("c", 302, 1))
-    assert " ".join(format_status(site.status, site.now).split()).count("4xx: 75% here") == 1
+    text = " ".join(format_status(site.status, site.now).split())
+    assert (text.count("4xx: 75% here"), text.count("differs in 4xx")) == (1, 1)
     assert [fact for fact in main_facts(site.status, site.now) if " here" in fact] == [
         "web on c: 3xx: 25% here, 0% at the other servers"
     ]
@@ -260,7 +261,7 @@ def test_errors_that_a_finding_states_are_no_difference_and_no_change():
     site.run(60, *site.healthy(2), ("b", 500, 3))
     assert "5xx: " in site.differences["b"][0]
     assert "5xx rose" in site.changes[0]
-    assert not re.search("5xx: |5xx rose", format_status(site.status, site.now))
+    assert not re.search("5xx: |5xx rose|differs", format_status(site.status, site.now))
 
 
 def removals(*events):
