@@ -51,16 +51,17 @@ class StoredSettings:
         return Settings(agent, self._lb_config(file, dict(environ)), file)
 
     def _lb_config(self, file: Path | None, environ: Mapping[str, str]) -> LbConfig:
-        last, content = self._last, _content_of(file)
+        last, content = self._last, _content_of(file, "configuration")
         is_same = last is not None and (last.environ, last.settings_file) == (environ, content)
-        if last is not None and is_same and last.template == _content_of(last.config.template):
+        if last is not None and is_same and last.template == _content_of(last.config.template, "template"):
             return last.config
         config = load_lb_config(self._lb_overrides, file, environ)
-        if _content_of(file) == content:  # otherwise `config` may come from either version of the file
-            self._last = _Validated(config, environ, content, _content_of(config.template))
+        # After an edit during the load, `config` may come from either version of the file.
+        if _content_of(file, "configuration") == content:
+            self._last = _Validated(config, environ, content, _content_of(config.template, "template"))
         return config
 
 
-def _content_of(path: Path | str | None) -> bytes | None:
+def _content_of(path: Path | str | None, purpose: str) -> bytes | None:
     """Read a file. Its modification time would not reveal two edits within one tick of the clock."""
-    return read_bounded(Path(path), "configuration", MAX_CONFIG_BYTES) if path else None
+    return read_bounded(Path(path), purpose, MAX_CONFIG_BYTES) if path else None

@@ -135,7 +135,9 @@ def _removals(status: BalancerStatus, now: float) -> Iterator[tuple[str, str]]:
 
 def _pile_ups(backend: str, poll: AssessedPoll) -> Iterator[str]:
     """Yield a text for each server that is so slow that it has too few response times to compare."""
-    servers = poll.backend(backend).servers
+    # A server without requests is no measure for the others, whose requests may be long polls.
+    assessed = poll.backend(backend).servers.items()
+    servers = {name: each for name, each in assessed if each.waiting or each.recent.total}
     of_all = sum(each.waiting for each in servers.values())
     for name, server in servers.items():
         if server.waiting < MIN_BACKLOG or server.recent.total >= MIN_COMPARED_RESPONSES or len(servers) < 2:

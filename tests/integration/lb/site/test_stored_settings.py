@@ -49,3 +49,13 @@ def test_damaged_file_is_rejected_each_time(file, damaged):
     for _ in range(2):
         with pytest.raises(ConfigError, match="not UTF-8"):
             stored.read({})
+
+
+def test_missing_template_is_called_a_template(file):
+    template = file.with_name("own.j2")
+    template.write_text("{# a template #}\n")
+    stored = StoredSettings({}, {"template": str(template)}, (), file)
+    stored.read({})
+    template.unlink()
+    with pytest.raises(ConfigError, match="cannot read template"):
+        stored.read({})

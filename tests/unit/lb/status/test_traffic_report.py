@@ -332,6 +332,7 @@ def test_first_line_names_a_crashing_server_and_the_note_adds_only_the_remedy():
         ((2, 8), 0, True),
         ((3, 8), 0, False),
         ((8,), 0, False),
+        ((0, 8), 0, False),  # long polls, and a new server that has had no request
     ],
 )
 def test_first_line_names_a_server_that_is_too_slow_to_have_a_response_time(waiting, responses, is_named):
