@@ -37,6 +37,15 @@ def test_undrain_returns_only_the_services_that_are_ready(host):
     assert outcome.message.endswith("Still drained: web.")
 
 
+def test_undrain_that_loses_its_agent_fails_and_names_no_drained_service(host):
+    host.run(drain, hold_id="d")
+    host.broken = {80}
+    host.at(host.time + 1, is_agent_up=False)
+    outcome = host.run(undrain)
+    assert outcome.exit_code != 0
+    assert outcome.drained == ()
+
+
 def test_undrain_without_waiting_ends_only_the_drain_of_a_removed_instance():
     host = VirtualHost({"svc.web": "80 82 84"})
     host.run(drain, "web=80", hold_id="a")

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.errors import LocalProtocolError
-from gossip.serf.tags import TAGS_MAGIC, decode_tags, encode_tags, split_service_address
+from gossip.serf.tags import TAGS_MAGIC, decode_tags, encode_tags, split_service_address, tags_fit
 from gossip.wire.messages import MAX_META_BYTES
 
 MAGIC = bytes((TAGS_MAGIC,))
@@ -33,6 +33,11 @@ def test_tags_may_fill_512_bytes():
     tags = {"k": "v" * (MAX_META_BYTES - 7)}
     assert len(encode_tags(tags)) == MAX_META_BYTES
     assert decode_tags(encode_tags(tags)) == tags
+
+
+def test_tags_fit_up_to_the_last_byte():
+    assert tags_fit({"k": "v" * (MAX_META_BYTES - 7)})
+    assert not tags_fit({"k": "v" * (MAX_META_BYTES - 6)})
 
 
 def test_tags_one_byte_over_the_limit_are_rejected():
