@@ -28,7 +28,7 @@ _NUMBER = re.compile(r"-?[0-9]{1,18}")
 _MIN_SIMILARITY = 0.8
 """How similar, from 0 to 1, an unknown variable must be to a known variable to count as a typo."""
 _MIN_TYPO_LENGTH = 4
-"""A shorter name is no typo and has none. GOSSIP_BIN and GOSSIP_LB_LOGS are more likely paths than typos."""
+"""Shorter names are not compared for typos: GOSSIP_BIN and GOSSIP_LB_LOGS are more likely paths."""
 
 
 class Source(NamedTuple):

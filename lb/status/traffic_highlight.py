@@ -135,7 +135,7 @@ def _removals(status: BalancerStatus, now: float) -> Iterator[tuple[str, str]]:
 
 def _pile_ups(backend: str, poll: AssessedPoll) -> Iterator[str]:
     """Yield a text for each server that is so slow that it has too few response times to compare."""
-    # A server without requests is no measure for the others, whose requests may be long polls.
+    # Do not compare with an idle server, because the requests of the other servers may be long polls.
     assessed = poll.backend(backend).servers.items()
     servers = {name: each for name, each in assessed if each.waiting or each.recent.total}
     of_all = sum(each.waiting for each in servers.values())

@@ -96,7 +96,7 @@ def config_warnings(
 
 def _secret_warnings(overrides: Mapping[str, object], config: AgentConfig) -> list[str]:
     """Return warnings about secrets that other local users can read, in flags or in a key file."""
-    if config.allows_public_peers:  # the key `none` is no secret
+    if config.allows_public_peers:  # the key `none` is not a secret
         overrides = {**overrides, "encrypt_key": None}
     warnings = [
         f"{settings_of(AgentConfig)[key].setting.flag} is on the command line, where other users of this "
