@@ -7,7 +7,8 @@ Applications believe these headers, so HAProxy removes them unless its peer is t
     not set           on      none
     not set           off     those in private networks, because a cloud's load balancer may terminate TLS
 
-The rules run for every request. So one regular expression removes all headers, with one test of the peer.
+The rules run for every request, and most requests have no such header. So one search of all header names
+comes first. If that search finds nothing, the other rules test neither the peer nor the single headers.
 """
 
 import re
@@ -27,8 +28,11 @@ _MISSPELLED = "^x([^-]forwarded|-forwarded[^-]|[^-]real.ip$|-real[^-]ip$)"
 _REPLACED = ("x-forwarded-for", "x-forwarded-proto")
 _PRIVATE_PEER = "lb.private_peer"
 _SAVED_HEADER = "txn.lb_header_"
-_UNLESS_PROTO_IS_SENT = "unless { req.hdr(x-forwarded-proto) -m found }"
-_MARKERS = (_FORWARDED, _MISSPELLED, _PRIVATE_PEER, _SAVED_HEADER, _UNLESS_PROTO_IS_SENT)
+_SEARCH_RESULT = "txn.lb_forwarded"
+_MAY_BE_FORWARDED = f"{{ var({_SEARCH_RESULT}) -m found }}"
+_HAS_ONE_LINE = "{ req.fhdr_cnt(x-forwarded-for) eq 1 }"
+_HAS_PROTO = "{ req.hdr(x-forwarded-proto) -m found }"
+_MARKERS = (_SEARCH_RESULT, _PRIVATE_PEER, _SAVED_HEADER, _HAS_ONE_LINE, _HAS_PROTO)
 _HEADER_NAME = re.compile(r"[\w.-]+", re.ASCII)
 
 
@@ -79,17 +83,18 @@ def forwarding_rules(
     yield "# Tell the servers the client's address and scheme."
     if not has_forwardfor:
         yield "# The forwardfor option would add a second header line, which some applications ignore."
-        has_one_line = "{ req.fhdr_cnt(x-forwarded-for) eq 1 }"
+        has_one_line = f"{_MAY_BE_FORWARDED} {_HAS_ONE_LINE}"
         yield f"http-request replace-header X-Forwarded-For (.*) '\\1, %[src]' if {has_one_line}"
         yield f"http-request add-header X-Forwarded-For %[src] unless {has_one_line}"
     action, scheme = ("add", "http") if is_plain else ("set", "%[ssl_fc,iif(https,http)]")
-    yield f"http-request {action}-header X-Forwarded-Proto {scheme} {_UNLESS_PROTO_IS_SENT}"
+    yield f"http-request {action}-header X-Forwarded-Proto {scheme} unless {_MAY_BE_FORWARDED} {_HAS_PROTO}"
 
 
 def _removal_rules(trusted_proxies: Sequence[str], peer: str, *, has_https: bool) -> Iterator[str]:
     """Yield the lines that remove the headers. `peer` is the sample for the peer's address."""
     yield "# Remove the forwarded headers that a client may have forged."
-    remove = f"http-request del-header '{_FORWARDED}' -m reg"
+    yield f"http-request set-var({_SEARCH_RESULT}) int(1) if {{ req.hdr_names -m sub forwarded real }}"
+    remove = f"http-request del-header '{_FORWARDED}' -m reg if {_MAY_BE_FORWARDED}"
     if trusted_proxies:
         trusted = "trusted_proxy"
         yield from acl_lines(f"{trusted} {peer}", trusted_proxies)
@@ -103,6 +108,6 @@ def _removal_rules(trusted_proxies: Sequence[str], peer: str, *, has_https: bool
         trusted = _PRIVATE_PEER
         yield from acl_lines(f"{trusted} {peer}", map(str, PRIVATE_NETWORKS))
     # A proxy on a Unix socket has no address, so the operator could not list it.
-    yield f"{remove} if !{trusted}" + ("" if has_https else f" {{ {peer} -m found }}")
+    yield f"{remove} !{trusted}" + ("" if has_https else f" {{ {peer} -m found }}")
     yield "# Even a trusted proxy may pass on a client's spelling with underscores."
-    yield f"http-request del-header '{_MISSPELLED}' -m reg if {trusted}"
+    yield f"http-request del-header '{_MISSPELLED}' -m reg if {_MAY_BE_FORWARDED} {trusted}"

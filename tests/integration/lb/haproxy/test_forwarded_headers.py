@@ -108,6 +108,13 @@ def test_without_https_and_a_list_only_private_peers_are_trusted(site, template)
         assert site.received(peer) == kept(peer)
 
 
+def test_each_forged_header_is_removed_if_it_comes_alone(site):
+    start(site)
+    for name, value in (FORWARDED | MISSPELLED).items():
+        received = site.received(PUBLIC, {name.title(): value})
+        assert received == {"x-forwarded-for": PUBLIC, "x-forwarded-proto": "http"}, name
+
+
 def test_with_https_and_no_list_no_peer_is_trusted(site):
     start(site, has_https=True)
     for peer in (PUBLIC, *PRIVATE):
