@@ -9,6 +9,8 @@ from lb.haproxy.config.parser import Line
 
 RETRY_GUARD = ("http-request", "disable-l7-retry", "unless", "idempotent")
 """The template's rule that keeps a request such as a POST from being sent twice."""
+AUTHORIZED = "txn.lb_authorized"
+"""The variable with which `basic_auth` marks a request that has valid credentials."""
 _RETRY_GUARD_VALUES = (line_value(RETRY_GUARD), line_value(f"acl idempotent {IDEMPOTENT}".split()))
 _WAIT_ACTIONS = (script.BACKEND_ACTION, script.LIMITS_ACTION, script.WILL_WAIT_ACTION)
 _WAIT_CONDITIONS = (script.NO_USABLE_SERVER, script.NOT_STICKY_ACL)
@@ -32,6 +34,11 @@ def is_page_cookie_rule(line: Line) -> bool:
 def is_password_rule(line: Line) -> bool:
     """Return whether `line` is the rule with which `basic_auth` responds with 401."""
     return line.words[:2] == ("http-request", "auth") and line.words[-1] == "lb.password"
+
+
+def is_privacy_rule(line: Line) -> bool:
+    """Return whether `line` is the rule with which `basic_auth` keeps a response out of shared caches."""
+    return f"var({AUTHORIZED})" in line.words
 
 
 def is_wait_rule(line: Line) -> bool:

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from lb.haproxy.backend.rule_kinds import is_wait_rule
+from lb.haproxy.backend.rule_kinds import is_privacy_rule, is_wait_rule
 from lb.haproxy.config.parser import BACKEND_SECTIONS, Line, Section
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.config.user_config import RESPONSE_RULES
@@ -121,5 +121,5 @@ def rule_that_reads_server(proxy: Proxy, keyword: str) -> Line | None:
 
 
 def _rule_that_reads(proxy: Proxy, keyword: str, values: re.Pattern[str]) -> Line | None:
-    rules = (line for line in proxy.effective_lines if line.words[0] == keyword)
+    rules = (line for line in proxy.effective_lines if line.words[0] == keyword and not is_privacy_rule(line))
     return next((line for line in rules if values.search(line.directive)), None)

@@ -39,6 +39,13 @@ NGINX = """daemon off; master_process off; pid pid; events {}
 http { access_log off; %s
   server { listen %s; root none; location ~* ^/(admin|x/café)(/|$) { return 200 protected; } } }
 """
+NGINX_CACHE = """daemon off; user root; pid pid; events {}
+http { access_log off; %s proxy_cache_path cache keys_zone=pages:1m;
+  server { listen %s; location / { proxy_cache pages; proxy_pass http://%s; } } }
+"""
+NGINX_PATHS = " ".join(
+    f"{name}_temp_path .;" for name in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+)
 SEPARATORS = st.sampled_from(["/"] * 6 + ["//", "%2F", "%2f", "/./", "\\", "%5C", ";x/", "%3B/"])
 NOISE = st.sampled_from(
     ["x", "..", ".", "%2e%2E", ".%2e", "..;", ";", "", "%", "%00", "%0a", "#", "?", "%3F"]
@@ -132,6 +139,25 @@ def test_a_request_that_waits_is_checked_once_and_before_it_waits(site):
         assert pending.result().status == 200
 
 
+@pytest.mark.needs("nginx")
+@pytest.mark.parametrize("paths", ["[]", '["/admin"]'])
+def test_a_cache_in_front_does_not_pass_a_protected_page_on(site, paths):
+    cacheable = "http-response set-header Cache-Control 'public, max-age=600'"
+    site.start(f'[lb.backend.web]\nbasic_auth = "a:b"\nbasic_auth_paths = {paths}\nlines = ["{cacheable}"]')
+    port, folder = free_port(), site.directory
+    addresses = (f"{HOST}:{port}", f"{HOST}:{site.port}")
+    (folder / "nginx.conf").write_text(NGINX_CACHE % (NGINX_PATHS, *addresses))
+    site.run(["nginx", "-p", folder, "-c", "nginx.conf", "-e", "stderr"], port, cwd=folder)
+    assert site.get("/admin", authorization("a:b"), port=port).status == 200
+    assert site.get("/admin", port=port).status == 401
+
+
+def test_only_a_response_to_the_password_is_private(site):
+    site.start('[lb.backend.web]\nbasic_auth = "a:b"\nbasic_auth_paths = ["/admin"]')
+    assert site.get("/admin", authorization("a:b")).getheader("Cache-Control") == "private"
+    assert site.get("/").getheader("Cache-Control") is None
+
+
 @pytest.mark.system
 @pytest.mark.needs("nginx")
 @pytest.mark.parametrize("server", ["django", "nginx"])
@@ -141,8 +167,7 @@ def test_no_spelling_reaches_a_protected_page(site, server):
         (folder / "pages.py").write_text(DJANGO)
         command = [sys.executable, "-m", "gunicorn", "-b", f"{HOST}:{port}", "pages"]
     else:
-        paths = (f"{name}_temp_path .;" for name in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-        (folder / "nginx.conf").write_text(NGINX % (" ".join(paths), f"{HOST}:{port}"))
+        (folder / "nginx.conf").write_text(NGINX % (NGINX_PATHS, f"{HOST}:{port}"))
         command = ["nginx", "-p", folder, "-c", "nginx.conf", "-e", "stderr"]
     site.run(command, port, cwd=folder, stderr=subprocess.DEVNULL)
     text = '[lb.backend.web]\nbasic_auth = "a:b"\nbasic_auth_paths = ["/admin/", "/x/café"]'

@@ -182,6 +182,12 @@ def test_site_with_a_password_still_rejects_without_the_script():
     assert CHEAP_REJECTION in content
 
 
+def test_site_with_a_password_and_a_header_that_names_the_server_waits():
+    lines = ("http-after-response set-header X-Served-By %s",)
+    table = BackendSettings(basic_auth=("user:password",), wait_for_server="30s", lines=lines)
+    assert "server lb:wait" in generated(RenderConfig(backend={"web": table})).decode()
+
+
 def test_stick_counter_of_a_frontend_is_not_used():
     assert b"track-sc1 req." in with_lines(frontend="http-request track-sc2 src").render(plan("a"))
 
