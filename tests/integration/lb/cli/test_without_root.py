@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -50,6 +51,22 @@ def test_haproxy_starts_with_those_flags(home):
             eventually((home / "a").is_socket)
         finally:
             process.terminate()
+
+
+@pytest.mark.needs("netns")
+def test_as_process_1_gossip_lb_stops_haproxy_before_the_kernel_kills_it(home):
+    command = [word for word in run_command(home) if word != "--stop-haproxy-on-exit"]
+    in_container = ["unshare", "--pid", "--kill-child", "--mount-proc", *command]
+    log = home / "log"
+    with log.open("w") as output, subprocess.Popen(in_container, stderr=output) as process:
+        try:
+            eventually(lambda: "haproxy supervised" in log.read_text(), what=log.read_text)
+            (child,) = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
+            os.kill(int(child), signal.SIGTERM)
+            process.wait(TIMEOUT)
+        finally:
+            process.kill()
+    assert "haproxy stopped" in log.read_text()
 
 
 @pytest.mark.needs("netns")
