@@ -18,7 +18,7 @@ from gossip.agent.state.holds_file import save_tags
 from gossip.drain.hold_watch import WATCH_INTERVAL, HoldWatch
 from gossip.drain.holds import REJECTION_ID, Hold, holds_in, owner_event, with_abandoned, with_holds
 from gossip.drain.protocol import in_name, out_name
-from gossip.drain.releases import deploy_tags
+from gossip.drain.releases import lasting_tags
 from gossip.errors import LocalProtocolError, os_reason
 
 FindTags = Callable[[Mapping[str, str], Collection[str]], Mapping[str, str]]
@@ -74,14 +74,14 @@ class Tags:
         return token
 
     def reload(self, configured: Mapping[str, str]) -> None:
-        """Replace the own tags with the `configured` ones. Drains, holds and releases stay.
+        """Replace the own tags with the `configured` ones. Drains and the `lasting_tags` stay.
 
         Raises:
             LocalProtocolError: the tags are too long, or the agent is leaving.
         """
         present, own = self._driver.node.tags, self.own
         tags = {out_name(tag) if out_name(tag) in present else tag: text for tag, text in configured.items()}
-        tags |= deploy_tags(present)
+        tags |= lasting_tags(present)
         if tags != own:  # they may also have changed over RPC
             self.replace({name: text for name, text in present.items() if name not in own} | tags)
 
@@ -97,12 +97,12 @@ class HoldKeeper:
         self._set_tags = set_tags
         self._path = path
         self._restored = holds_in(driver.node.tags)
-        self._tags = deploy_tags(driver.node.tags)
+        self._tags = lasting_tags(driver.node.tags)
         self._changed = trio.Event()
 
     def note(self) -> None:
-        """Save the holds and releases in the agent's tags, if they have changed."""
-        if (tags := deploy_tags(self._driver.node.tags)) == self._tags:
+        """Save the agent's `lasting_tags`, if they have changed."""
+        if (tags := lasting_tags(self._driver.node.tags)) == self._tags:
             return
         for hold in set(holds_in(tags)) - set(holds_in(self._tags)):
             if hold.id == REJECTION_ID:

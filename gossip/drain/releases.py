@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 
 from gossip.drain.holds import RELEASE_SEPARATOR, Hold, Phase, Target, holds_in
+from gossip.drain.weights import override_tags
 from gossip.errors import ConfigError
 
 RELEASE = "rel."
@@ -89,6 +90,7 @@ def with_release(tags: Mapping[str, str], targets: Iterable[Target], name: str) 
     return others | changed if name else others
 
 
-def deploy_tags(tags: Mapping[str, str]) -> dict[str, str]:
-    """Return the tags that deploys and drains have added. They outlast the agent's reloads and restarts."""
-    return release_tags(tags) | {tag: value for hold in holds_in(tags) for tag, value in hold.tags.items()}
+def lasting_tags(tags: Mapping[str, str]) -> dict[str, str]:
+    """Return the tags of deploys, drains and ``gossip weight``. They outlast reloads and restarts."""
+    hold_tags = {tag: value for hold in holds_in(tags) for tag, value in hold.tags.items()}
+    return release_tags(tags) | override_tags(tags) | hold_tags

@@ -82,6 +82,11 @@ def has_invalid_weight(tags: Mapping[str, str], service: str) -> bool:
     return any(_decode_entry(text) is None for value in _tag_values(tags, service) for text in value.split())
 
 
+def override_tags(tags: Mapping[str, str]) -> dict[str, str]:
+    """Return the tags that ``gossip weight`` has set."""
+    return {tag: value for tag, value in tags.items() if tag.startswith(OVERRIDE_PREFIX)}
+
+
 def advertised_weights(tags: Mapping[str, str], service: str, endpoints: Sequence[str]) -> dict[str, Weight]:
     """Return the weight of each of the `endpoints` of `service`. Endpoints without a weight are left out."""
     found: dict[str, Weight] = {}

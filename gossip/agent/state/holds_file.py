@@ -1,6 +1,6 @@
-"""Saves the agent's holds and releases (`gossip.drain`), so that a restart of the agent ends no drain.
+"""Saves the agent's holds, releases and changed weights (`gossip.drain`), so that a restart ends no drain.
 
-After a reboot, or a restart of the agent's container, only the releases and the failed deploys remain: the
+After a reboot, or a restart of the agent's container, only the failed deploys remain of the holds: the
 commands that owned the other holds are gone, and the services start afresh.
 """
 
@@ -13,7 +13,8 @@ from zlib import crc32
 
 from gossip.agent.config.systemd_unit import saved_keyring_path
 from gossip.drain.holds import Phase, holds_in, with_holds
-from gossip.drain.releases import deploy_tags, release_tags
+from gossip.drain.releases import lasting_tags, release_tags
+from gossip.drain.weights import override_tags
 from gossip.system.atomic_file import replace_file
 from gossip.system.runtime_directory import SHARED_MEMORY, boot_id, is_private, make_private
 
@@ -35,14 +36,14 @@ def holds_path(environ: Mapping[str, str], name: str, address: str) -> Path:
 
 
 def restore_tags(path: Path, tags: Mapping[str, str]) -> dict[str, str]:
-    """Return `tags` with the saved releases, and with the saved holds that still apply."""
+    """Return `tags` with the saved releases and weights, and with the saved holds that still apply."""
     saved, is_same_boot = _read(path)
     holds = holds_in(saved)
     if not is_same_boot:
         remaining = (hold.abandoned() for hold in holds)
         holds = [hold for hold in remaining if hold is not None and hold.phase is Phase.FAILED]
     restored = {tag: value for tag, value in tags.items() if not tag.startswith(OBSOLETE_PREFIX)}
-    restored |= release_tags(saved)
+    restored |= release_tags(saved) | override_tags(saved)
     return with_holds(restored, holds) if holds else restored
 
 
@@ -58,12 +59,12 @@ def _read(path: Path) -> tuple[dict[str, str], bool]:
 
 
 def save_tags(path: Path, all_tags: Mapping[str, str]) -> None:
-    """Save the holds and releases among a member's tags, or remove the file if there are none.
+    """Save a member's `lasting_tags`, or remove the file if there are none.
 
     Raises:
         OSError: the file cannot be written.
     """
-    tags = deploy_tags(all_tags)
+    tags = lasting_tags(all_tags)
     if not tags:
         path.unlink(missing_ok=True)
         return

@@ -22,6 +22,7 @@ from gossip.drain.weights import (
     encode_weights,
     has_invalid_weight,
     instance_of,
+    override_tags,
     parse_weight,
 )
 from gossip.errors import ConfigError
@@ -60,7 +61,7 @@ def weight(service: str | None, value: str | None, role_tag: str, rpc_addr: str,
     The instances of a service divide its share among them. 'reset' restores the weight from the agent's
     settings or the container's label.
 
-    A change lasts until you reset it, or until the agent reloads or restarts without a tags_file.
+    A change lasts until you reset it. Only with the systemd unit or a tags_file does it outlast a reboot.
     """
     name, has_instance, endpoint = (service or "").partition("=")
     instance = instance_of(endpoint)
@@ -81,9 +82,7 @@ def weight(service: str | None, value: str | None, role_tag: str, rpc_addr: str,
     _show(tags, services)
     if wanted is not None:
         reset = command_line("gossip", "weight", *operands(service or "", RESET))
-        click.echo(
-            f"This weight lasts until '{reset}', or until the agent reloads or restarts without a tags_file."
-        )
+        click.echo(f"This weight lasts until '{reset}'.")
 
 
 def _parse(text: str) -> Weight:
@@ -137,7 +136,7 @@ def _changed_overrides(value: str, endpoints: Sequence[str], instance: str, want
 
 def _show(tags: Mapping[str, str], services: Mapping[str, Sequence[str]]) -> None:
     """Print the weight that the agent advertises for each instance, and where that weight comes from."""
-    overrides = {tag: value for tag, value in tags.items() if tag.startswith(OVERRIDE_PREFIX)}
+    overrides = override_tags(tags)
     rows = [("SERVICE", "INSTANCE", "WEIGHT", "SOURCE")]
     for name, listed in sorted(services.items()):
         endpoints = listed or [UNKNOWN]  # a drained service may have no container at the moment

@@ -9,6 +9,7 @@ import pytest
 
 from gossip.cli.commands.weight import OVERRIDE_PREFIX
 from tests.support.agents import OURS, agents
+from tests.support.waiting import TIMEOUT
 
 
 @pytest.fixture(scope="module")
@@ -66,6 +67,25 @@ def test_a_server_with_role_and_port_tags_is_named_by_its_backend(tmp_path):
         assert shown(agent) == ["shop 80 5% gossip weight"]
 
 
+def test_a_change_outlasts_a_reload_and_a_restart_until_it_is_reset(tmp_path):
+    stopped_canary = ["web 80 0 gossip weight"]
+    with agents(tmp_path) as cluster:
+
+        def restarted(agent):
+            agent.process.kill()
+            agent.wait(TIMEOUT)
+            return cluster.start(OURS, "canary", "--service=web=80", host=agent.host)
+
+        agent = cluster.start(OURS, "canary", "--service=web=80")
+        shown(agent, "web", "0")
+        assert agent.run("reload").returncode == 0
+        assert shown(agent) == stopped_canary
+        agent = restarted(agent)
+        assert shown(agent) == stopped_canary
+        shown(agent, "web", "reset")
+        assert shown(restarted(agent)) == ["web 80 100 default"]
+
+
 def test_tags_file_keeps_a_change_but_not_a_weight_that_was_removed_from_the_settings(tmp_path):
     tags_file = f"--tags-file={tmp_path / 'tags.json'}"
     with agents(tmp_path) as cluster:
@@ -80,7 +100,7 @@ def test_printed_reset_command_can_be_pasted_into_a_shell(host, service, tmp_pat
     host.run("tags", "--set=svc.web=[fd00::1]:8001", "--set=svc.-api=9001")
     try:
         *_, duration = shown(host, "--", service, "5")
-        (command,) = re.findall(r"until 'gossip (.*)', or", duration)
+        (command,) = re.findall(r"until 'gossip (.*)'\.", duration)
         script = f"{shlex.join(OURS)} {command}"
         environment = os.environ | {"GOSSIP_RPC_ADDR": host.rpc}
         subprocess.run(["sh", "-c", script], cwd=tmp_path, env=environment, check=True)

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.drain.holds import Hold, Kind, Phase, Target, advertised, holds_in, with_holds
-from gossip.drain.releases import MAX_NAME, deploy_id, deploy_tags, release_tags, releases_in
+from gossip.drain.releases import MAX_NAME, deploy_id, lasting_tags, release_tags, releases_in
 from gossip.errors import ConfigError
 
 TAGS = {"svc.web": ":8001 :8002", "svc.api": "9000", "role": "backend", "port": "80"}
@@ -83,4 +83,5 @@ def test_releases_outlast_a_reboot_and_holds_only_a_restart():
     held = Hold("abc123", Kind.DRAIN, Phase.RUNNING, 0, (Target("web"),))
     tags = with_holds(TAGS | installed, [held])
     assert release_tags(tags) == installed
-    assert deploy_tags(tags) == installed | held.tags
+    assert lasting_tags(tags) == installed | held.tags
+    assert lasting_tags({"weight.web": "5", "weight:web": "0"}) == {"weight:web": "0"}
