@@ -1,6 +1,5 @@
-"""The recipes of docs/howto/special-servers.md work as printed, apart from their addresses and paths."""
+"""The recipes for special servers in docs/howto/haproxy.md work, apart from their addresses and paths."""
 
-import re
 import ssl
 from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -8,20 +7,21 @@ from threading import Thread
 
 import pytest
 
+from tests.e2e.https.manual import HAPROXY, blocks
 from tests.integration.lb.haproxy.configured_site import ConfiguredSite
 from tests.support import haproxy_program
 from tests.support.certificates import ROOT_CA, authority, issue
 from tests.support.http_client import request
 from tests.support.load import HTTP_PORT
-from tests.support.paths import ROOT
 from tests.support.real_haproxy import HOST
 from tests.support.site import Site
 from tests.support.waiting import accepts_connections, eventually
 
 pytestmark = pytest.mark.haproxy
 
-PAGE = (ROOT / "docs/howto/special-servers.md").read_text()
-WITHOUT_AGENT, HTTPS, LARGE_HEADERS = re.findall(r"```toml\n(.*?)```", PAGE, re.DOTALL)
+(WITHOUT_AGENT,) = blocks(HAPROXY, "Add a server without an agent")
+(HTTPS,) = blocks(HAPROXY, "Use HTTPS to the application")
+(LARGE_HEADERS,) = blocks(HAPROXY, "Allow large headers")
 LARGE = "x" * 20_000
 
 
