@@ -112,7 +112,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     """HAProxy's `close-spread-time`. [Leave it unset.](haproxy.md#custom-templates) Default: none."""
     # TCP repeats a lost SYN after 1 s and after 3 s.
     timeout_connect: Annotated[str, _duration()] = "4s"
-    """Timeout for each of the four connection attempts. Default in a sticky backend that waits: 12s."""
+    """Timeout for each connection attempt. Default in a sticky backend that waits: 12s."""
     timeout_client: Annotated[str, _duration()] = "50s"
     """How long a client may be inactive. For HTTP the default is 2m, so that slow downloads continue."""
     timeout_server: Annotated[str, _duration()] = "50s"
