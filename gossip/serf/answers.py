@@ -13,6 +13,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.errors import LocalProtocolError
 from gossip.serf.queries import WANTS_ACK, IncomingQuery
 from gossip.wire.address import unpack_address
@@ -43,18 +45,15 @@ class ResponseTooLongError(LocalProtocolError):
     """The response to a query exceeds the size limit. A shorter response can still be sent."""
 
 
-class Answers:
+class Answers(Struct, eq=False):
     """Sends this node's replies to queries: at most one ack and one response per query."""
 
-    __slots__ = ("_config", "_open_queries", "_relays_left", "_swim", "_unanswered", "strangers")
-
-    def __init__(self, config: SerfConfig, swim: SwimNode, open_queries: OpenQueries) -> None:
-        self.strangers = 0  # replies and relays dropped because their address is not a member's
-        self._config = config
-        self._swim = swim
-        self._open_queries = open_queries
-        self._unanswered: dict[tuple[int, int], None] = {}  # keys are (Lamport time, query ID), oldest first
-        self._relays_left = MAX_RELAYS
+    _config: SerfConfig
+    _swim: SwimNode
+    _open_queries: OpenQueries
+    strangers: int = 0  # replies and relays dropped because their address is not a member's
+    _unanswered: dict[tuple[int, int], None] = {}  # keys are (Lamport time, query ID), oldest first
+    _relays_left: int = MAX_RELAYS
 
     def begin_input(self) -> None:
         """Reset the relay budget. Call this before each datagram, stream message or local response."""

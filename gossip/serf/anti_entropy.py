@@ -20,6 +20,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.errors import RemoteProtocolError
 from gossip.serf.chunked_merge import PushPullChunk
 from gossip.serf.effects import PushPullReceived
@@ -66,40 +68,18 @@ def leaving_members(state: SerfPushPull, rows: Iterable[NodeState]) -> frozenset
     return frozenset(state.left_members) & {row.name for row in rows if row.state < MemberState.DEAD}
 
 
-class AntiEntropy:
+class AntiEntropy(Struct, eq=False):
     """Merges push/pull state into one node's roster, user events and Lamport clocks."""
 
-    __slots__ = (
-        "_emit",
-        "_events",
-        "_intents",
-        "_me",
-        "_queries",
-        "_rejoin",
-        "_roster",
-        "_swim",
-        "old_events",
-    )
-
-    def __init__(
-        self,
-        swim: SwimNode,
-        roster: Roster,
-        intents: Intents,
-        events: UserEvents,
-        queries: Queries,
-        rejoin: Rejoin,
-        emit: Callable[[Effect], None],
-    ) -> None:
-        self._swim = swim  # also counts rejected entries
-        self._me = swim.table.me.name
-        self._roster = roster
-        self._intents = intents
-        self._events = events
-        self._queries = queries
-        self._rejoin = rejoin
-        self._emit = emit
-        self.old_events: OldEvents | None = None  # None if old events are skipped only in a join
+    _swim: SwimNode  # also counts rejected entries
+    _roster: Roster
+    _intents: Intents
+    _events: UserEvents
+    _queries: Queries
+    _rejoin: Rejoin
+    _emit: Callable[[Effect], None]
+    _me: str  # this node's name
+    old_events: OldEvents | None = None  # None if old events are skipped only in a join
 
     def merge(self, remote: PushPull, *, initiated: bool, replay: bool, peer: str, now: float) -> None:
         """Merge a push/pull; see `SerfNode.merge_remote_state`."""

@@ -12,6 +12,8 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.serf.roster import GONE
 from gossip.swim.timers import Timer
 
@@ -37,16 +39,13 @@ SEARCHERS = 3
 """Average number of members that contact the seeds in one round, regardless of the cluster size."""
 
 
-class BalancerSearch:
+class BalancerSearch(Struct, eq=False):
     """Runs the searches of one node."""
 
-    __slots__ = ("_ends_at", "_join", "_roster", "_runtime")
-
-    def __init__(self, roster: Roster, join: Join, runtime: Runtime) -> None:
-        self._roster = roster
-        self._join = join
-        self._runtime = runtime
-        self._ends_at = -inf
+    _roster: Roster
+    _join: Join
+    _runtime: Runtime
+    _ends_at: float = -inf
 
     def member_missed(self, name: str, now: float) -> None:
         """Begin a search if the member `name`, which is suspected or gone, is a load balancer."""

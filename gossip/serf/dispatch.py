@@ -12,6 +12,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.errors import RemoteProtocolError
 from gossip.wire.serf_codec import decode_serf, decode_serf_gossip
 from gossip.wire.serf_messages import (
@@ -40,18 +42,13 @@ The limit matters for streams, which could otherwise deliver eight megabytes of 
 """
 
 
-class UserMessages:
+class UserMessages(Struct, eq=False):
     """Dispatches each Serf message to the handler for its type. `receive` is the only entry point."""
 
-    __slots__ = ("_broadcasts", "_events", "_intents", "_queries")
-
-    def __init__(
-        self, intents: Intents, events: UserEvents, queries: QueryExchange, broadcasts: Broadcasts
-    ) -> None:
-        self._intents = intents
-        self._events = events
-        self._queries = queries
-        self._broadcasts = broadcasts
+    _intents: Intents
+    _events: UserEvents
+    _queries: QueryExchange
+    _broadcasts: Broadcasts
 
     def receive(self, payload: bytes, now: float) -> None:
         """Handle one message from a datagram or a stream.

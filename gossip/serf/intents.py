@@ -12,6 +12,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import JoinIntent, LeaveIntent
 
@@ -20,16 +22,13 @@ if TYPE_CHECKING:
     from gossip.serf.roster import Roster
 
 
-class Intents:
+class Intents(Struct, eq=False):
     """Sends and receives intents on behalf of the node called `name`."""
 
-    __slots__ = ("_broadcasts", "_name", "_roster", "has_announced_leave")
-
-    def __init__(self, name: str, roster: Roster, broadcasts: Broadcasts) -> None:
-        self._name = name
-        self._roster = roster
-        self._broadcasts = broadcasts
-        self.has_announced_leave = False  # once true, leave intents about this node are not refuted
+    _name: str
+    _roster: Roster
+    _broadcasts: Broadcasts
+    has_announced_leave: bool = False  # once true, leave intents about this node are not refuted
 
     # --- sending --------------------------------------------------------------------------------------------
 

@@ -18,6 +18,8 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.errors import LocalProtocolError
 from gossip.serf.effects import ContactSeed, JoinEnded, ResolveSeeds
 from gossip.serf.roster import GONE
@@ -75,71 +77,42 @@ REJOIN_CAUSES = (Cause.RETURN, *CAUSES_WITH_PEERS)
 """The causes of automatic rejoin attempts. They emit `JoinEnded` only when they complete a retry-join."""
 
 
-class Attempt:
+class Attempt(Struct, eq=False):
     """The state of one join attempt: the addresses still to contact, and the results so far."""
 
-    __slots__ = ("cause", "contacted", "errors", "failures", "open", "others", "replay", "seeds", "waiting")
-
-    def __init__(self, cause: Cause, seeds: tuple[str, ...], *, replay: bool) -> None:
-        self.cause = cause
-        self.seeds = seeds
-        self.replay = replay  # whether to deliver user events from before the join
-        self.waiting: list[Address] = []
-        self.open = 0  # push/pulls in progress
-        self.contacted = 0
-        self.others = 0  # contacted seeds that knew a member other than this node
-        self.errors: list[str] = []  # one error for each seed that could not be resolved
-        self.failures: dict[Address, str] = {}  # each address's error ("" if none), in order of contact
+    cause: Cause
+    seeds: tuple[str, ...]
+    replay: bool  # whether to deliver user events from before the join
+    waiting: list[Address] = []
+    open: int = 0  # push/pulls in progress
+    contacted: int = 0
+    others: int = 0  # contacted seeds that knew a member other than this node
+    errors: list[str] = []  # one error for each seed that could not be resolved
+    failures: dict[Address, str] = {}  # each address's error ("" if none), in order of contact
 
 
-class Retry:
+class Retry(Struct, eq=False):
     """The settings of a retry-join, and its number of failed attempts."""
 
-    __slots__ = ("attempts", "interval", "max_attempts", "replay", "seeds")
-
-    def __init__(self, seeds: tuple[str, ...], interval: float, max_attempts: int, *, replay: bool) -> None:
-        self.seeds = seeds
-        self.interval = interval
-        self.max_attempts = max_attempts
-        self.replay = replay
-        self.attempts = 0  # failed attempts so far
+    seeds: tuple[str, ...]
+    interval: float
+    max_attempts: int
+    replay: bool
+    attempts: int = 0  # failed attempts so far
 
 
-class Join:
+class Join(Struct, eq=False):
     """Runs the join attempts of one node."""
 
-    __slots__ = (
-        "_attempts",
-        "_deadlines",
-        "_emit",
-        "_has_one_off_seeds",
-        "_intents",
-        "_last",
-        "_retry",
-        "_roster",
-        "_seeds",
-    )
-
-    def __init__(
-        self,
-        seeds: Seeds,
-        roster: Roster,
-        intents: Intents,
-        deadlines: Deadlines,
-        emit: Callable[[Effect], None],
-        *,
-        has_one_off_seeds: bool,
-    ) -> None:
-        """Without `has_one_off_seeds`, which needs `check_names`, a command's seeds count as configured."""
-        self._has_one_off_seeds = has_one_off_seeds
-        self._seeds = seeds
-        self._roster = roster
-        self._intents = intents
-        self._deadlines = deadlines
-        self._emit = emit
-        self._attempts: dict[int, Attempt] = {}
-        self._last = 0
-        self._retry: Retry | None = None
+    _seeds: Seeds
+    _roster: Roster
+    _intents: Intents
+    _deadlines: Deadlines
+    _emit: Callable[[Effect], None]
+    _has_one_off_seeds: bool  # needs `check_names`. If false, a command's seeds count as configured.
+    _attempts: dict[int, Attempt] = {}
+    _last: int = 0
+    _retry: Retry | None = None
 
     def begin(self, seeds: Iterable[str], *, replay: bool) -> int:
         """Start one attempt to join through `seeds`; return the attempt number that `JoinEnded` will carry.

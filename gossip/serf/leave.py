@@ -22,6 +22,8 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.serf.effects import Effect, LeaveAnnounced, LeaveFinished
 from gossip.swim.timers import Timer
 
@@ -66,19 +68,14 @@ class LeaveStage(Enum):
     """The node has left."""
 
 
-class GracefulLeave:
+class GracefulLeave(Struct, eq=False):
     """Moves this node through the stages of a graceful leave."""
 
-    __slots__ = ("_config", "_deadlines", "_emit", "_intents", "stage")
-
-    def __init__(
-        self, config: SerfConfig, intents: Intents, deadlines: Deadlines, emit: Callable[[Effect], None]
-    ) -> None:
-        self._config = config
-        self._intents = intents
-        self._deadlines = deadlines
-        self._emit = emit
-        self.stage = LeaveStage.IN
+    _config: SerfConfig
+    _intents: Intents
+    _deadlines: Deadlines
+    _emit: Callable[[Effect], None]
+    stage: LeaveStage = LeaveStage.IN
 
     def begin(self, now: float, *, has_company: bool, is_direct: bool = False) -> None:
         """Start the leave, unless it has already started.

@@ -39,15 +39,12 @@ class OwnState(Struct, frozen=True, gc=False):
         return PushPull(self.join, self.nodes, encode_serf(self.serf))
 
 
-class LocalState:
+class LocalState(Struct, eq=False):
     """Builds snapshots of one node's roster, user events and Lamport clocks."""
 
-    __slots__ = ("_events", "_queries", "_roster")
-
-    def __init__(self, roster: Roster, events: UserEvents, queries: Queries) -> None:
-        self._roster = roster
-        self._events = events
-        self._queries = queries
+    _roster: Roster
+    _events: UserEvents
+    _queries: Queries
 
     @property
     def last_times(self) -> tuple[int, int, int]:

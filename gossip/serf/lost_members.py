@@ -28,14 +28,11 @@ class LostMember(Struct, frozen=True, gc=False):
     """When the member went missing, in monotonic seconds."""
 
 
-class LostMembers:
+class LostMembers(Struct, eq=False):
     """The lost members, by name. Each entry expires after `timeout` seconds."""
 
-    __slots__ = ("_by_name", "_timeout")
-
-    def __init__(self, timeout: float) -> None:
-        self._by_name: dict[str, LostMember] = {}
-        self._timeout = timeout
+    _timeout: float
+    _by_name: dict[str, LostMember] = {}
 
     def __len__(self) -> int:
         """Return the number of lost members."""

@@ -12,18 +12,17 @@ The history of a push/pull is old in two cases:
 
 from collections.abc import Sequence
 
+from msgspec import Struct
+
 from gossip.wire.messages import Alive, NodeState
 from gossip.wire.serf_messages import SerfPushPull
 
 
-class OldEvents:
+class OldEvents(Struct, eq=False):
     """Follows the push/pulls of a node that started with the alive message `first`."""
 
-    __slots__ = ("_first", "_is_next_old")
-
-    def __init__(self, first: Alive) -> None:
-        self._first = first
-        self._is_next_old = True
+    _first: Alive
+    _is_next_old: bool = True
 
     def precede(self, rows: Sequence[NodeState], state: SerfPushPull | None, *, has_seen_event: bool) -> bool:
         """Take a push/pull or one of its chunks, and return whether all events up to `state` are old."""

@@ -10,6 +10,8 @@ from __future__ import annotations
 from math import ceil, log10
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.errors import LocalProtocolError
 from gossip.serf.effects import QueryAcked, QueryAnswered, QueryFinished
 from gossip.serf.queries import WANTS_ACK
@@ -55,17 +57,14 @@ class OpenQuery:
         self.answered: dict[str, None] = {}
 
 
-class OpenQueries:
+class OpenQueries(Struct, eq=False):
     """The outgoing queries that are still collecting replies. Each is identified by a token."""
 
-    __slots__ = ("_by_token", "_deadlines", "_emit", "_last_token", "late")
-
-    def __init__(self, deadlines: Deadlines, emit: Callable[[Effect], None]) -> None:
-        self.late = 0  # replies that arrived after the deadline, or for an unknown query
-        self._deadlines = deadlines
-        self._emit = emit
-        self._last_token = 0
-        self._by_token: dict[int, OpenQuery] = {}
+    _deadlines: Deadlines
+    _emit: Callable[[Effect], None]
+    late: int = 0  # replies that arrived after the deadline, or for an unknown query
+    _last_token: int = 0
+    _by_token: dict[int, OpenQuery] = {}
 
     def check_room(self) -> None:
         """Raise LocalProtocolError if `MAX_OPEN_QUERIES` queries are already running."""

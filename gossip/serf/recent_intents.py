@@ -30,15 +30,12 @@ class Heard(Struct, frozen=True, gc=False):
     at: float
 
 
-class RecentIntents:
+class RecentIntents(Struct, eq=False):
     """The newest intent for each unknown member. Holds up to `limit` intents, for `timeout` seconds each."""
 
-    __slots__ = ("_by_name", "_limit", "_timeout")
-
-    def __init__(self, limit: int, timeout: float) -> None:
-        self._by_name: dict[str, Heard] = {}
-        self._limit = limit
-        self._timeout = timeout
+    _limit: int
+    _timeout: float
+    _by_name: dict[str, Heard] = {}
 
     def __len__(self) -> int:
         """Return the number of buffered intents."""

@@ -22,6 +22,8 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.swim.config import push_pull_delay
 from gossip.swim.effects import Effect, OpenPushPull
 from gossip.swim.member import ALIVE
@@ -31,13 +33,13 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from gossip.swim.config import SwimConfig
-    from gossip.swim.context import Runtime
     from gossip.swim.delegate import Delegate
     from gossip.swim.detector import FailureDetector
     from gossip.swim.member import Member
     from gossip.swim.member_table import MemberTable
     from gossip.swim.piggyback import Piggyback
     from gossip.swim.pings import Pings
+    from gossip.swim.timers import Deadlines
     from gossip.wire.messages import NodeState
 
 
@@ -72,35 +74,24 @@ MAX_CHECKED = 8
 """Members that are probed after one push/pull. The detector needs its other checks to verify suspicions."""
 
 
-class CatchUp:
+class CatchUp(Struct, eq=False):
     """Notices that this load balancer was cut off, and then fetches the state of a peer."""
 
-    def __init__(
-        self,
-        config: SwimConfig,
-        table: MemberTable,
-        detector: FailureDetector,
-        pings: Pings,
-        piggyback: Piggyback,
-        delegate: Delegate,
-        emit: Callable[[Effect], None],
-        runtime: Runtime,
-    ) -> None:
-        self._config = config
-        self._table = table
-        self._detector = detector
-        self._pings = pings
-        self._piggyback = piggyback
-        self._delegate = delegate
-        self._emit = emit
-        self._deadlines = runtime.deadlines
-        self._watching_since = -inf  # an earlier silence is not an outage
-        self._open_pings: dict[int, str] = {}  # the peer's name, by sequence number
-        self._attempts_left = 0
-        self._attempted_at: float | None = None  # None unless a push/pull since the outage is in progress
-        self._unlisted: dict[str, None] = {}  # members that the push/pull has not listed as alive so far
-        self._tokens = float(BURST)
-        self._tokens_at = -inf
+    _config: SwimConfig
+    _table: MemberTable
+    _detector: FailureDetector
+    _pings: Pings
+    _piggyback: Piggyback
+    _delegate: Delegate
+    _emit: Callable[[Effect], None]
+    _deadlines: Deadlines
+    _watching_since: float = -inf  # an earlier silence is not an outage
+    _open_pings: dict[int, str] = {}  # the peer's name, by sequence number
+    _attempts_left: int = 0
+    _attempted_at: float | None = None  # None unless a push/pull since the outage is in progress
+    _unlisted: dict[str, None] = {}  # members that the push/pull has not listed as alive so far
+    _tokens: float = float(BURST)
+    _tokens_at: float = -inf
 
     def start(self, now: float) -> None:
         """Begin to watch for outages, if this node is a load balancer and does not watch yet."""

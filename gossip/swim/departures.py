@@ -7,6 +7,8 @@ A restarted Serf agent also has an old incarnation, and so does a member that wa
 therefore asked to refute. Its peers get only a suspicion, because a dead message would make them drop it.
 """
 
+from msgspec import Struct
+
 from gossip.swim.delegate import Delegate
 from gossip.swim.incarnation import LATEST_START
 from gossip.swim.member import LEFT, Member
@@ -16,16 +18,13 @@ from gossip.swim.suspicion import UNKNOWN_REPORTER
 from gossip.wire.messages import Dead, MemberState, Suspect
 
 
-class Departures:
+class Departures(Struct, eq=False):
     """Compares messages about forgotten members with the departures that the upper layer remembers."""
 
-    __slots__ = ("_delegate", "_pings", "_restored", "_table")
-
-    def __init__(self, table: MemberTable, delegate: Delegate, pings: ReturnPings) -> None:
-        self._table = table
-        self._delegate = delegate
-        self._pings = pings
-        self._restored: dict[str, int] = {}  # the incarnations with which members were put back in the table
+    _table: MemberTable
+    _delegate: Delegate
+    _pings: ReturnPings
+    _restored: dict[str, int] = {}  # the incarnations with which members were put back in the table
 
     def restore(self, member: Member, now: float) -> Suspect | None:
         """Add the unknown `member` as dead or left if it has departed, and return the message to gossip."""

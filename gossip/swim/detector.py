@@ -23,6 +23,8 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING
 
+from msgspec import Struct, field
+
 from gossip.swim.effects import Effect, OpenStreamPing, PingFromElsewhere
 from gossip.swim.member import NACK_SINCE_PROTOCOL, STREAM_PING_SINCE_PROTOCOL, Member
 from gossip.swim.probe import Probe
@@ -35,15 +37,16 @@ from gossip.wire.messages import Ack, IndirectPing, MemberState, Nack, Ping, Sus
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from random import Random
 
     from gossip.swim.awareness import LocalHealth
     from gossip.swim.config import SwimConfig
-    from gossip.swim.context import Runtime
     from gossip.swim.delegate import Delegate
     from gossip.swim.member_table import MemberTable
     from gossip.swim.piggyback import Piggyback
     from gossip.swim.pings import Pings
     from gossip.swim.state import View
+    from gossip.swim.timers import Deadlines
 
 
 class ProbeDue(Timer, frozen=True, gc=False):
@@ -84,39 +87,27 @@ Each check can cost three indirect pings and a TCP connection.
 """
 
 
-class FailureDetector:
+class FailureDetector(Struct, eq=False):
     """Probes members, suspects those that do not respond, and relays pings for other members."""
 
-    def __init__(
-        self,
-        config: SwimConfig,
-        table: MemberTable,
-        view: View,
-        health: LocalHealth,
-        pings: Pings,
-        piggyback: Piggyback,
-        delegate: Delegate,
-        emit: Callable[[Effect], None],
-        runtime: Runtime,
-    ) -> None:
-        self._config = config
-        self._table = table
-        self._view = view
-        self._health = health
-        self._pings = pings
-        self._piggyback = piggyback
-        self._delegate = delegate
-        self._emit = emit
-        self._deadlines = runtime.deadlines
-        self._rng = runtime.rng
-        self._probe: Probe | None = None  # the periodic probe in progress
-        # Checks by sequence number. An acked check stays here until its deadline.
-        self.checks: dict[int, Probe] = {}
-        self._round_trips = RoundTrips()
-        self.relays = Relays(config.max_relays)
-        self.probes = 0
-        self.failed_probes = 0
-        self.stream_only_probes = 0  # acked only over TCP, which means that UDP is not getting through
+    _config: SwimConfig
+    _table: MemberTable
+    _view: View
+    _health: LocalHealth
+    _pings: Pings
+    _piggyback: Piggyback
+    _delegate: Delegate
+    _emit: Callable[[Effect], None]
+    _deadlines: Deadlines
+    _rng: Random
+    relays: Relays
+    _probe: Probe | None = None  # the periodic probe in progress
+    # Checks by sequence number. An acked check stays here until its deadline.
+    checks: dict[int, Probe] = {}
+    _round_trips: RoundTrips = field(default_factory=RoundTrips)
+    probes: int = 0
+    failed_probes: int = 0
+    stream_only_probes: int = 0  # acked only over TCP, which means that UDP is not getting through
 
     def start(self, now: float) -> None:
         """Begin probing, at a random offset so that a cluster's probes are not synchronized."""

@@ -10,6 +10,8 @@ from __future__ import annotations
 from math import floor
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.swim.timers import Timer
 
 if TYPE_CHECKING:
@@ -28,27 +30,16 @@ class GossipDue(Timer, frozen=True, gc=False):
 GOSSIP = GossipDue()
 
 
-class GossipTicker:
+class GossipTicker(Struct, eq=False):
     """Arms the gossip timer, and sends the queued broadcasts when it fires."""
 
-    __slots__ = ("_config", "_deadlines", "_health", "_phase", "_piggyback", "_table", "_tick")
-
-    def __init__(
-        self,
-        config: SwimConfig,
-        table: MemberTable,
-        piggyback: Piggyback,
-        health: LocalHealth,
-        deadlines: Deadlines,
-        phase: float,
-    ) -> None:
-        self._config = config
-        self._table = table
-        self._piggyback = piggyback
-        self._health = health
-        self._deadlines = deadlines
-        self._phase = phase
-        self._tick = -1  # number of the last tick that was armed, counted from the phase
+    _config: SwimConfig
+    _table: MemberTable
+    _piggyback: Piggyback
+    _health: LocalHealth
+    _deadlines: Deadlines
+    _phase: float
+    _tick: int = -1  # number of the last tick that was armed, counted from the phase
 
     def arm(self, now: float) -> bool:
         """Arm the timer for the next tick, or return False without targets. A lagging node skips ticks."""

@@ -11,6 +11,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.swim.effects import Effect, OpenStreamPing, PathsChecked
 from gossip.swim.timers import Timer
 from gossip.wire.codec import encode, padded_ping
@@ -45,25 +47,15 @@ class PathCheck:
         self.answered = [False, False, False]
 
 
-class PathChecks:
+class PathChecks(Struct, eq=False):
     """All path checks in progress, by member name."""
 
-    __slots__ = ("_checks", "_config", "_emit", "_piggyback", "_pings", "_runtime")
-
-    def __init__(
-        self,
-        config: SwimConfig,
-        pings: Pings,
-        piggyback: Piggyback,
-        runtime: Runtime,
-        emit: Callable[[Effect], None],
-    ) -> None:
-        self._config = config
-        self._pings = pings
-        self._piggyback = piggyback
-        self._runtime = runtime
-        self._emit = emit
-        self._checks: dict[str, PathCheck] = {}
+    _config: SwimConfig
+    _pings: Pings
+    _piggyback: Piggyback
+    _runtime: Runtime
+    _emit: Callable[[Effect], None]
+    _checks: dict[str, PathCheck] = {}
 
     def begin(self, member: Member, now: float, extra_wait: float) -> bool:
         """Send the three pings to `member`. `PathsChecked` follows within a probe interval plus `extra_wait`.

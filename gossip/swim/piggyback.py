@@ -12,6 +12,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.swim.dissemination import (
     COMPOUND_ENTRY_BYTES,
     COMPOUND_HEADER_BYTES,
@@ -44,38 +46,18 @@ def longest_broadcast(config: SwimConfig) -> int:
     return packet_room(config) - COMPOUND_ENTRY_BYTES
 
 
-class Piggyback:
+class Piggyback(Struct, eq=False):
     """Builds packets and emits them as `SendPacket` effects."""
 
-    __slots__ = (
-        "_alternates",
-        "_backlog",
-        "_budget",
-        "_delegate",
-        "_emit",
-        "_is_upper_turn",
-        "_queue",
-        "known",
-        "limit",
-    )
-
-    def __init__(
-        self,
-        config: SwimConfig,
-        queue: BroadcastQueue,
-        backlog: Backlog,
-        delegate: Delegate,
-        emit: Callable[[Effect], None],
-    ) -> None:
-        self._budget = packet_room(config)
-        self._queue = queue
-        self._backlog = backlog
-        self._delegate = delegate
-        self._emit = emit
-        self._alternates = config.alternate_queues
-        self._is_upper_turn = False
-        self.limit = 0  # transmissions per broadcast; `SwimNode` updates this with the cluster size
-        self.known = 0  # transmissions after which nearly all members have received a broadcast
+    _queue: BroadcastQueue
+    _backlog: Backlog
+    _delegate: Delegate
+    _emit: Callable[[Effect], None]
+    _budget: int  # the result of `packet_room`
+    _alternates: bool  # see `SwimConfig.alternate_queues`
+    _is_upper_turn: bool = False
+    limit: int = 0  # transmissions per broadcast; `SwimNode` updates this with the cluster size
+    known: int = 0  # transmissions after which nearly all members have received a broadcast
 
     def send(self, to: Address, message: bytes) -> None:
         """Send `message` to an address, with as many piggybacked broadcasts as fit."""

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.wire.codec import encode
 from gossip.wire.messages import MAX_U32, IndirectPing, Ping
 
@@ -17,14 +19,11 @@ if TYPE_CHECKING:
     from gossip.swim.member import Member
 
 
-class Pings:
+class Pings(Struct, eq=False):
     """Builds the pings that the local member `me` sends."""
 
-    __slots__ = ("_me", "_rng")
-
-    def __init__(self, me: Member, rng: Random) -> None:
-        self._me = me
-        self._rng = rng
+    _me: Member
+    _rng: Random
 
     def new_seq(self) -> int:
         """Return a random sequence number from 1 to 2^32 - 1."""

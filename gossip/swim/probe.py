@@ -5,6 +5,8 @@ Lifeguard section 4.1). `Probe` only records what happens. `FailureDetector` sen
 to evaluate the result.
 """
 
+from dataclasses import dataclass, field
+
 from gossip.swim.evidence import ProbeRecord
 from gossip.swim.member import Member
 from gossip.wire.address import Address
@@ -17,49 +19,32 @@ ACCEPTED = "no answer, but the host accepts streams"
 """The failure reason that is recorded if the target's host accepts the TCP connection but no ack follows."""
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Probe:
     """A probe in progress for one target."""
 
-    __slots__ = (
-        "_is_acked",
-        "_is_answered_by_stream",
-        "_is_host_up",
-        "_nacks",
-        "_nacks_expected",
-        "_relays",
-        "_stream",
-        "address",
-        "deadline",
-        "health",
-        "incarnation",
-        "is_refused",
-        "lag",
-        "seq",
-        "started",
-        "target",
-    )
+    target: Member
+    seq: int
+    started: float
+    deadline: float
+    health: int = 0  # this node's local health score, which extended the deadline
+    lag: float = 0.0  # this node's timer lag, which also extended the deadline
+    address: Address = field(init=False)
+    # The target's incarnation at the start. A newer incarnation seen later must not be suspected.
+    incarnation: int = field(init=False)
+    is_refused: bool = False  # the host refused the TCP connection, so no agent is listening
+    _is_acked: bool = False
+    _is_answered_by_stream: bool = False
+    _is_host_up: bool = False  # the host accepted the TCP connection, whether or not an ack followed
+    _relays: dict[Address, str] = field(default_factory=dict)  # names of the relays by address
+    # Why the TCP ping failed. Empty while there is no response, and None if no TCP ping was sent.
+    _stream: str | None = None
+    _nacks_expected: int = 0
+    _nacks: list[Address] = field(default_factory=list)  # the distinct source addresses of the nacks received
 
-    def __init__(
-        self, target: Member, seq: int, now: float, deadline: float, health: int = 0, lag: float = 0.0
-    ) -> None:
-        self.target = target
-        self.address = target.address
-        # The target's incarnation at the start. A newer incarnation seen later must not be suspected.
-        self.incarnation = target.incarnation
-        self.seq = seq
-        self.started = now
-        self.deadline = deadline
-        self.health = health  # this node's local health score, which extended the deadline
-        self.lag = lag  # this node's timer lag, which also extended the deadline
-        self._is_acked = False
-        self._is_answered_by_stream = False
-        self._is_host_up = False  # the host accepted the TCP connection, whether or not an ack followed
-        self.is_refused = False  # the host refused the TCP connection, so no agent is listening
-        self._relays: dict[Address, str] = {}  # names of the relays by address
-        # Why the TCP ping failed. Empty while there is no response, and None if no TCP ping was sent.
-        self._stream: str | None = None
-        self._nacks_expected = 0
-        self._nacks: list[Address] = []  # the distinct source addresses of the nacks received
+    def __post_init__(self) -> None:
+        self.address = self.target.address
+        self.incarnation = self.target.incarnation
 
     def add_relay(self, relay: Member, *, can_nack: bool) -> None:
         """Record that `relay` was asked for an indirect ping.

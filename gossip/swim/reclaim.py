@@ -22,6 +22,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.errors import RemoteProtocolError
 from gossip.swim.effects import Effect, NameConflict
 from gossip.swim.incarnation import MIN_TIMESTAMP_INCARNATION
@@ -84,29 +86,17 @@ Each claim causes ten pings in 1.5 s, and half of them go to an unverified addre
 """
 
 
-class Claim:
+class Claim(Struct, eq=False):
     """An alive message with a known name and a new address, and which of the two addresses responded."""
 
-    __slots__ = (
-        "alive",
-        "ask_again_at",
-        "claimant_answers",
-        "encoded",
-        "expires",
-        "is_proven",
-        "owner_answers",
-        "pings",
-    )
-
-    def __init__(self, alive: Alive, encoded: bytes | None, expires: float) -> None:
-        self.alive = alive
-        self.encoded = encoded
-        self.expires = expires
-        self.ask_again_at = 0.0  # set when a series of pings ends without moving the name
-        self.pings = 0
-        self.owner_answers = False
-        self.claimant_answers = False
-        self.is_proven = False  # whether the claimant has ever responded at its address
+    alive: Alive
+    encoded: bytes | None
+    expires: float
+    ask_again_at: float = 0.0  # set when a series of pings ends without moving the name
+    pings: int = 0
+    owner_answers: bool = False
+    claimant_answers: bool = False
+    is_proven: bool = False  # whether the claimant has ever responded at its address
 
     @property
     def address(self) -> Address:
@@ -114,30 +104,19 @@ class Claim:
         return unpack_address(self.alive.addr, self.alive.port)
 
 
-class Reclaims:
+class Reclaims(Struct, eq=False):
     """The open claims. There is at most one claim for each name."""
 
-    __slots__ = ("_claims", "_config", "_deadlines", "_emit", "_piggyback", "_pinged", "_pings", "_table")
-
-    def __init__(
-        self,
-        config: SwimConfig,
-        table: MemberTable,
-        pings: Pings,
-        piggyback: Piggyback,
-        emit: Callable[[Effect], None],
-        deadlines: Deadlines,
-    ) -> None:
-        self._config = config
-        self._table = table
-        self._pings = pings
-        self._piggyback = piggyback
-        self._emit = emit
-        self._deadlines = deadlines
-        self._claims: dict[str, Claim] = {}
-        # Maps the sequence number of each ping to the claimed name, and to whether the ping went to the
-        # owner.
-        self._pinged: dict[int, tuple[str, bool]] = {}
+    _config: SwimConfig
+    _table: MemberTable
+    _pings: Pings
+    _piggyback: Piggyback
+    _emit: Callable[[Effect], None]
+    _deadlines: Deadlines
+    _claims: dict[str, Claim] = {}
+    # Maps the sequence number of each ping to the claimed name, and to whether the ping went to the
+    # owner.
+    _pinged: dict[int, tuple[str, bool]] = {}
 
     def __len__(self) -> int:
         """Return how many claims are kept."""

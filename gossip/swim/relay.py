@@ -16,14 +16,11 @@ class Relay(Struct, frozen=True, gc=False):
     wants_nack: bool
 
 
-class Relays:
+class Relays(Struct, eq=False):
     """The relayed pings in flight, by this node's sequence number. At most `limit` are kept."""
 
-    __slots__ = ("_by_seq", "_limit")
-
-    def __init__(self, limit: int) -> None:
-        self._limit = limit
-        self._by_seq: dict[int, Relay] = {}
+    _limit: int
+    _by_seq: dict[int, Relay] = {}
 
     def __len__(self) -> int:
         """Return how many pings are in flight."""

@@ -15,6 +15,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.swim.effects import Effect, OpenPushPull
 from gossip.wire.codec import encode
 from gossip.wire.messages import Suspect
@@ -31,20 +33,15 @@ MAX_PUSH_PULLS = 2
 """Push/pulls per round. When a partition heals, many members ack, and each of them knows the others."""
 
 
-class ReturnPings:
+class ReturnPings(Struct, eq=False):
     """Sends rounds of pings to failed members, and starts a push/pull with the first members that ack."""
 
-    __slots__ = ("_emit", "_piggyback", "_pings", "_push_pulls", "_table", "_unanswered")
-
-    def __init__(
-        self, table: MemberTable, pings: Pings, piggyback: Piggyback, emit: Callable[[Effect], None]
-    ) -> None:
-        self._table = table
-        self._pings = pings
-        self._piggyback = piggyback
-        self._emit = emit
-        self._unanswered: dict[int, tuple[str, Address]] = {}  # by sequence number
-        self._push_pulls = 0
+    _table: MemberTable
+    _pings: Pings
+    _piggyback: Piggyback
+    _emit: Callable[[Effect], None]
+    _unanswered: dict[int, tuple[str, Address]] = {}  # by sequence number
+    _push_pulls: int = 0
 
     def send_round(self, failed: Mapping[str, Address]) -> None:
         """Ping the `failed` members. Acks for earlier rounds no longer count."""

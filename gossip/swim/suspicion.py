@@ -7,6 +7,7 @@ but never confirms one.
 This module does not handle messages or timers. The caller reads `deadline` after each confirmation.
 """
 
+from dataclasses import dataclass, field
 from math import floor, log
 
 from gossip.swim.evidence import Evidence, Origin, ProbeRecord
@@ -30,41 +31,28 @@ def remaining_suspicion(confirmations: int, k: int, elapsed: float, minimum: flo
     return max(total, minimum) - elapsed
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Suspicion:
     """The suspicion of one member: its accuser, its confirmers and its deadline."""
 
-    __slots__ = (
-        "absent_since",
-        "confirmers",
-        "deadline",
-        "health",
-        "is_refused",
-        "is_verified",
-        "k",
-        "maximum",
-        "minimum",
-        "origin",
-        "probe",
-        "reporter",
-        "started",
-    )
+    reporter: str
+    k: int
+    minimum: float
+    maximum: float
+    started: float
+    deadline: float = field(init=False)
+    confirmers: list[str] = field(default_factory=list)  # in the order of arrival; at most k
+    probe: ProbeRecord | None = None  # this node's most recent failed probe of the suspect
+    origin: Origin = field(default_factory=Origin)
+    health: int = 0  # this node's local health score when the suspicion started
+    # The next three fields hold the results of this node's probes. See `gossip.swim.verification`.
+    absent_since: float | None = None  # start of the first probe that found the suspect absent
+    is_verified: bool = False  # a probe at least `restart_grace` later also found the suspect absent
+    is_refused: bool = False  # in the latest probe, the suspect's host refused the TCP connection
 
-    def __init__(self, reporter: str, k: int, minimum: float, maximum: float, now: float) -> None:
-        self.reporter = reporter
-        self.confirmers: list[str] = []  # in the order of arrival; at most k
-        self.probe: ProbeRecord | None = None  # this node's most recent failed probe of the suspect
-        self.origin = Origin()
-        self.health = 0  # this node's local health score when the suspicion started
-        # The next three fields hold the results of this node's probes. See `gossip.swim.verification`.
-        self.absent_since: float | None = None  # start of the first probe that found the suspect absent
-        self.is_verified = False  # a probe at least `restart_grace` later also found the suspect absent
-        self.is_refused = False  # in the latest probe, the suspect's host refused the TCP connection
-        self.k = k
-        self.minimum = minimum
-        self.maximum = maximum
-        self.started = now
+    def __post_init__(self) -> None:
         # Without possible confirmers, there is no reason to wait longer than the minimum.
-        self.deadline = now + (minimum if k < 1 else maximum)
+        self.deadline = self.started + (self.minimum if self.k < 1 else self.maximum)
 
     def confirm(self, reporter: str) -> bool:
         """Count `reporter` as an independent confirmation. Return whether to re-gossip its message.

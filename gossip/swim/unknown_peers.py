@@ -11,6 +11,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.swim.effects import Effect, OpenPushPull
 from gossip.swim.timers import Timer
 
@@ -40,16 +42,13 @@ The limit is needed because anyone can send a ping with any reply address.
 """
 
 
-class Strangers:
+class Strangers(Struct, eq=False):
     """Schedules a push/pull with one unknown peer at a time."""
 
-    __slots__ = ("_asked", "_deadlines", "_emit", "_table")
-
-    def __init__(self, table: MemberTable, emit: Callable[[Effect], None], deadlines: Deadlines) -> None:
-        self._table = table
-        self._emit = emit
-        self._deadlines = deadlines
-        self._asked: Address | None = None  # the peer to contact; None during the cooldown
+    _table: MemberTable
+    _emit: Callable[[Effect], None]
+    _deadlines: Deadlines
+    _asked: Address | None = None  # the peer to contact; None during the cooldown
 
     def ping_received(self, sender: Address, now: float) -> None:
         """Handle a ping from `sender`. Schedule a push/pull if the sender is unknown and no timer is set."""

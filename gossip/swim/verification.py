@@ -19,17 +19,21 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from gossip.swim.timers import Timer
 
 if TYPE_CHECKING:
+    from random import Random
+
     from gossip.swim.awareness import LocalHealth
     from gossip.swim.config import SwimConfig
-    from gossip.swim.context import Runtime
     from gossip.swim.detector import FailureDetector
     from gossip.swim.member_table import MemberTable
     from gossip.swim.probe import Probe
     from gossip.swim.state import View
     from gossip.swim.suspicion import Suspicion
+    from gossip.swim.timers import Deadlines
 
 
 TOLERATED_LAG = 0.25
@@ -50,27 +54,16 @@ class LookAgain(Timer, frozen=True, gc=False):
     name: str
 
 
-class Verification:
+class Verification(Struct, eq=False):
     """Decides which suspects this node probes, and which of them can be declared dead early."""
 
-    __slots__ = ("_config", "_deadlines", "_detector", "_health", "_rng", "_table", "_view")
-
-    def __init__(
-        self,
-        config: SwimConfig,
-        table: MemberTable,
-        view: View,
-        health: LocalHealth,
-        detector: FailureDetector,
-        runtime: Runtime,
-    ) -> None:
-        self._config = config
-        self._table = table
-        self._view = view
-        self._health = health
-        self._detector = detector
-        self._deadlines = runtime.deadlines
-        self._rng = runtime.rng
+    _config: SwimConfig
+    _table: MemberTable
+    _view: View
+    _health: LocalHealth
+    _detector: FailureDetector
+    _deadlines: Deadlines
+    _rng: Random
 
     def suspect_received(self, name: str, now: float, *, is_new: bool) -> None:
         """Handle another member's suspect message about `name`.

@@ -58,6 +58,10 @@ def load_error(state: bytes) -> str:
     return str(caught.value)
 
 
+def is_mutable_struct(cls):
+    return issubclass(cls, Struct) and not cls.__struct_config__.frozen
+
+
 def test_every_stateful_class_is_in_the_allowlist():
     found = set()
     for package in (gossip.swim, gossip.serf):
@@ -66,13 +70,11 @@ def test_every_stateful_class_is_in_the_allowlist():
                 if (
                     inspect.isclass(cls)
                     and cls.__module__ == module.name
-                    and cls.__init__ is not object.__init__
+                    and (cls.__init__ is not object.__init__ or is_mutable_struct(cls))
                 ):
                     found.add(cls)
     stateful = {
-        cls
-        for cls in found
-        if not issubclass(cls, Struct | int | Exception) and not hasattr(cls, "_is_protocol")
+        cls for cls in found if not issubclass(cls, int | Exception) and not hasattr(cls, "_is_protocol")
     }
     stateful -= set(ENUMS)
     assert {cls.__name__ for cls in stateful} - {cls.__name__ for cls in PARTS} == {"Backlog"}  # derived
