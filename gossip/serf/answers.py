@@ -9,26 +9,19 @@ replies only from members that already know about it, and a program that is not 
 through the IPC.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from msgspec import Struct
 
 from gossip.errors import LocalProtocolError
+from gossip.serf.config import SerfConfig
+from gossip.serf.open_queries import OpenQueries
 from gossip.serf.queries import WANTS_ACK, IncomingQuery
-from gossip.wire.address import unpack_address
+from gossip.swim.member import Member
+from gossip.swim.node import SwimNode
+from gossip.wire.address import Address, unpack_address
 from gossip.wire.messages import MemberState
 from gossip.wire.query_codec import RelayedMessage, decode_relay, encode_relay
 from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import OtherSerfMessage, Query, QueryResponse, SerfMessageType
-
-if TYPE_CHECKING:
-    from gossip.serf.config import SerfConfig
-    from gossip.serf.open_queries import OpenQueries
-    from gossip.swim.member import Member
-    from gossip.swim.node import SwimNode
-    from gossip.wire.address import Address
 
 MAX_UNANSWERED = 1024
 """Maximum number of queries awaiting this node's response. At the limit, the oldest query is dropped."""

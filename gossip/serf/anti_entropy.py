@@ -16,33 +16,24 @@ peers pass on the times they have received, so rejecting the whole push/pull wou
 cut this node off from all of them.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable
 
 from msgspec import Struct
 
 from gossip.errors import RemoteProtocolError
 from gossip.serf.chunked_merge import PushPullChunk
-from gossip.serf.effects import PushPullReceived
-from gossip.wire.messages import MemberState
+from gossip.serf.effects import Effect, PushPullReceived
+from gossip.serf.events import UserEvents
+from gossip.serf.intents import Intents
+from gossip.serf.lamport import LamportClock
+from gossip.serf.old_events import OldEvents
+from gossip.serf.queries import Queries
+from gossip.serf.rejoin import Rejoin
+from gossip.serf.roster import Roster
+from gossip.swim.node import SwimNode
+from gossip.wire.messages import MemberState, NodeState, PushPull
 from gossip.wire.serf_codec import decode_serf
-from gossip.wire.serf_messages import LeaveIntent, SerfPushPull, UserEvent
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from gossip.serf.effects import Effect
-    from gossip.serf.events import UserEvents
-    from gossip.serf.intents import Intents
-    from gossip.serf.lamport import LamportClock
-    from gossip.serf.old_events import OldEvents
-    from gossip.serf.queries import Queries
-    from gossip.serf.rejoin import Rejoin
-    from gossip.serf.roster import Roster
-    from gossip.swim.node import SwimNode
-    from gossip.wire.messages import NodeState, PushPull
-    from gossip.wire.serf_messages import PastEvents
+from gossip.wire.serf_messages import LeaveIntent, PastEvents, SerfPushPull, UserEvent
 
 
 def read_state(user_state: bytes) -> SerfPushPull | None:

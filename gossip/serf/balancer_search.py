@@ -7,22 +7,15 @@ The search begins with the suspicion, because a killed container is replaced soo
 The members take turns at random, so the total rate of attempts does not grow with the cluster.
 """
 
-from __future__ import annotations
-
+from collections.abc import Container
 from math import inf
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from gossip.serf.roster import GONE
+from gossip.serf.join import Join
+from gossip.serf.roster import GONE, Roster
+from gossip.swim.context import Runtime
 from gossip.swim.timers import Timer
-
-if TYPE_CHECKING:
-    from collections.abc import Container
-
-    from gossip.serf.join import Join
-    from gossip.serf.roster import Roster
-    from gossip.swim.context import Runtime
 
 
 class SearchDue(Timer, frozen=True, gc=False):

@@ -7,23 +7,16 @@ Queue depths are checked every 30 s, and a backed-up queue is reported with `Que
 Serf `serf.go`, checkQueueDepth).
 """
 
-from __future__ import annotations
+from collections.abc import Callable
 
-from typing import TYPE_CHECKING
-
-from gossip.serf.effects import QueueDeep
+from gossip.serf.config import SerfConfig
+from gossip.serf.effects import Effect, QueueDeep
 from gossip.swim.config import retransmit_limit, transmissions
+from gossip.swim.context import Runtime
 from gossip.swim.dissemination import BroadcastQueue, packed_size
 from gossip.swim.piggyback import longest_broadcast
 from gossip.swim.timers import Timer
 from gossip.wire.messages import USER
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from gossip.serf.config import SerfConfig
-    from gossip.serf.effects import Effect
-    from gossip.swim.context import Runtime
 
 
 class QueueCheckDue(Timer, frozen=True, gc=False):

@@ -5,21 +5,14 @@ order is: SWIM's member list, the Lamport clocks, the members that have left or 
 and the user events.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from gossip.serf.lamport import LAST_TIME, MAX_JOIN_TIME, MAX_TIME_AHEAD
 from gossip.wire.messages import MemberState, NodeState, PushPull
-from gossip.wire.serf_messages import SerfPushPull
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from gossip.wire.serf_messages import PastEvents
+from gossip.wire.serf_messages import PastEvents, SerfPushPull
 
 ROWS = 64
 """Members per chunk. Merging and logging this many takes five milliseconds if all of them are new."""

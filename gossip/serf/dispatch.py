@@ -8,13 +8,15 @@ Serf's messages travel inside memberlist's "user" messages. There are three grou
 - The remaining types occur only inside other messages, never on their own.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping
 
 from msgspec import Struct
 
 from gossip.errors import RemoteProtocolError
+from gossip.serf.broadcasts import Broadcasts
+from gossip.serf.events import UserEvents
+from gossip.serf.intents import Intents
+from gossip.serf.query_exchange import QueryExchange
 from gossip.wire.serf_codec import decode_serf, decode_serf_gossip
 from gossip.wire.serf_messages import (
     JoinIntent,
@@ -25,15 +27,6 @@ from gossip.wire.serf_messages import (
     SerfMessageType,
     UserEvent,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-
-    from gossip.serf.broadcasts import Broadcasts
-    from gossip.serf.events import UserEvents
-    from gossip.serf.intents import Intents
-    from gossip.serf.query_exchange import QueryExchange
-
 
 MAX_MESSAGE_BYTES = 2**16
 """Maximum size of a Serf message. Every datagram fits within this limit.

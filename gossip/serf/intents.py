@@ -8,18 +8,12 @@ and whether a received intent is refuted or rebroadcast. An outgoing intent is s
 Lamport clock, applied locally, and then broadcast.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from msgspec import Struct
 
+from gossip.serf.broadcasts import Broadcasts
+from gossip.serf.roster import Roster
 from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import JoinIntent, LeaveIntent
-
-if TYPE_CHECKING:
-    from gossip.serf.broadcasts import Broadcasts
-    from gossip.serf.roster import Roster
 
 
 class Intents(Struct, eq=False):

@@ -13,27 +13,18 @@ responsible for reconnecting to missing members. It starts its own attempts thro
 `Join.rejoin_through_seeds`, and `gossip.serf.balancer_search` through `Join.search_through_seeds`.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum, auto
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from gossip.errors import LocalProtocolError
-from gossip.serf.effects import ContactSeed, JoinEnded, ResolveSeeds
-from gossip.serf.roster import GONE
-from gossip.swim.timers import Timer
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
-
-    from gossip.serf.effects import Effect
-    from gossip.serf.intents import Intents
-    from gossip.serf.roster import Roster
-    from gossip.serf.seeds import Seeds
-    from gossip.swim.timers import Deadlines
-    from gossip.wire.address import Address
+from gossip.serf.effects import ContactSeed, Effect, JoinEnded, ResolveSeeds
+from gossip.serf.intents import Intents
+from gossip.serf.roster import GONE, Roster
+from gossip.serf.seeds import Seeds
+from gossip.swim.timers import Deadlines, Timer
+from gossip.wire.address import Address
 
 
 class JoinDue(Timer, frozen=True, gc=False):

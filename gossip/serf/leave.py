@@ -17,22 +17,15 @@ lasts until gossip has taken the intent to nearly all members. If every member g
 `gossip.serf.direct`), the node waits only for `INTENT_HEAD_START`.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from enum import Enum, auto
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
+from gossip.serf.config import SerfConfig
 from gossip.serf.effects import Effect, LeaveAnnounced, LeaveFinished
-from gossip.swim.timers import Timer
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from gossip.serf.config import SerfConfig
-    from gossip.serf.intents import Intents
-    from gossip.swim.timers import Deadlines
+from gossip.serf.intents import Intents
+from gossip.swim.timers import Deadlines, Timer
 
 
 class LeaveStageLate(Timer, frozen=True, gc=False):

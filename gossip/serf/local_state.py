@@ -1,22 +1,15 @@
 """Builds the Serf state that this node sends in a push/pull (docs/protocol 5.4; Serf `delegate.go`)."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from msgspec import Struct
 
+from gossip.serf.events import UserEvents
 from gossip.serf.members import MemberStatus
+from gossip.serf.queries import Queries
+from gossip.serf.roster import Roster
 from gossip.serf.saved_state import SavedState
 from gossip.wire.messages import NodeState, PushPull
 from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import SerfPushPull
-
-if TYPE_CHECKING:
-    from gossip.serf.events import UserEvents
-    from gossip.serf.queries import Queries
-    from gossip.serf.roster import Roster
-
 
 STATUS_BYTES = 32
 """Approximate encoded size of one member's status time entry."""

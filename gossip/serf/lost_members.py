@@ -4,16 +4,11 @@ A member is lost if it is not in the roster and is not known to have left. Eithe
 failed, or this node knew it before a restart.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 
 from gossip.wire.address import Address
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
 
 MAX_LOST = 256
 """Maximum number of lost members to track. At the limit, the oldest entry is dropped."""

@@ -5,24 +5,16 @@ while a query is running may reply too. The number of replies per query is limit
 any number of member names.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from math import ceil, log10
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from gossip.errors import LocalProtocolError
-from gossip.serf.effects import QueryAcked, QueryAnswered, QueryFinished
+from gossip.serf.effects import Effect, QueryAcked, QueryAnswered, QueryFinished
 from gossip.serf.queries import WANTS_ACK
-from gossip.swim.timers import Timer
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from gossip.serf.effects import Effect
-    from gossip.swim.timers import Deadlines
-    from gossip.wire.serf_messages import Query, QueryResponse
+from gossip.swim.timers import Deadlines, Timer
+from gossip.wire.serf_messages import Query, QueryResponse
 
 
 class QueryEnds(Timer, frozen=True, gc=False):

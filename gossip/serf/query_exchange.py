@@ -11,16 +11,15 @@ Internal queries that need only the member table are handled here. Internal quer
 emitted as effects like any other query, because the keys are held by the agent.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.serf.answers import Answers
-from gossip.serf.effects import QueryReceived
+from gossip.serf.config import SerfConfig
+from gossip.serf.effects import Effect, QueryReceived
 from gossip.serf.filters import MAX_EFFORT, effort_of, encode_filters, matches, read_filters
 from gossip.serf.open_queries import OpenQueries, default_timeout
 from gossip.serf.queries import (
@@ -30,21 +29,15 @@ from gossip.serf.queries import (
     Queries,
     QueryRequest,
 )
+from gossip.serf.roster import Roster
 from gossip.serf.tags import decode_tags
+from gossip.swim.context import Runtime
+from gossip.swim.node import SwimNode
 from gossip.swim.piggyback import longest_broadcast
 from gossip.wire.messages import USER
 from gossip.wire.query_codec import encode_conflict_response
 from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import Query, QueryResponse
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from gossip.serf.config import SerfConfig
-    from gossip.serf.effects import Effect
-    from gossip.serf.roster import Roster
-    from gossip.swim.context import Runtime
-    from gossip.swim.node import SwimNode
 
 MAX_QUERY_ID = 2**31
 """Exclusive upper bound for random query IDs, as in Serf."""

@@ -12,17 +12,12 @@ above are unreliable: a member still responds briefly after it has left, and its
 to an old address that now belongs to another member.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-
-    from gossip.wire.address import Address
+from gossip.wire.address import Address
 
 MAX_ONE_OFF_SEEDS = 64
 """Maximum number of one-off seeds. At the limit, the oldest is dropped. Other kinds are set at startup."""

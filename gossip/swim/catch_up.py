@@ -17,30 +17,21 @@ Only load balancers do this, because they are few. If all members did, an outage
 end in a push/pull by every member. The messages are memberlist's ordinary ones, so the peer may be Serf.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterable
 from math import inf
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from gossip.swim.config import push_pull_delay
+from gossip.swim.config import SwimConfig, push_pull_delay
+from gossip.swim.delegate import Delegate
+from gossip.swim.detector import FailureDetector
 from gossip.swim.effects import Effect, OpenPushPull
-from gossip.swim.member import ALIVE
-from gossip.swim.timers import Timer
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from gossip.swim.config import SwimConfig
-    from gossip.swim.delegate import Delegate
-    from gossip.swim.detector import FailureDetector
-    from gossip.swim.member import Member
-    from gossip.swim.member_table import MemberTable
-    from gossip.swim.piggyback import Piggyback
-    from gossip.swim.pings import Pings
-    from gossip.swim.timers import Deadlines
-    from gossip.wire.messages import NodeState
+from gossip.swim.member import ALIVE, Member
+from gossip.swim.member_table import MemberTable
+from gossip.swim.piggyback import Piggyback
+from gossip.swim.pings import Pings
+from gossip.swim.timers import Deadlines, Timer
+from gossip.wire.messages import NodeState
 
 
 class CatchUpDue(Timer, frozen=True, gc=False):

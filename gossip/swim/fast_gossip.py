@@ -18,18 +18,11 @@ Ticks are better under load, because they put many broadcasts into one packet. T
 3. The same applies if this node's timers are late, because its machine is then overloaded.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
-from gossip.swim.config import fast_fanout
+from gossip.swim.awareness import LocalHealth
+from gossip.swim.config import SwimConfig, fast_fanout
+from gossip.swim.member_table import MemberTable
+from gossip.swim.piggyback import Piggyback
 from gossip.wire.messages import MemberState
-
-if TYPE_CHECKING:
-    from gossip.swim.awareness import LocalHealth
-    from gossip.swim.config import SwimConfig
-    from gossip.swim.member_table import MemberTable
-    from gossip.swim.piggyback import Piggyback
 
 MAX_BURST_ROUNDS = 8
 """The size of the token bucket. A leave takes three rounds, and a crash up to four."""

@@ -5,22 +5,16 @@ timer is armed only while there is something to send. The tick number `n` is sto
 cannot make the same tick fire twice.
 """
 
-from __future__ import annotations
-
 from math import floor
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from gossip.swim.timers import Timer
-
-if TYPE_CHECKING:
-    from gossip.swim.awareness import LocalHealth
-    from gossip.swim.config import SwimConfig
-    from gossip.swim.member import Member
-    from gossip.swim.member_table import MemberTable
-    from gossip.swim.piggyback import Piggyback
-    from gossip.swim.timers import Deadlines
+from gossip.swim.awareness import LocalHealth
+from gossip.swim.config import SwimConfig
+from gossip.swim.member import Member
+from gossip.swim.member_table import MemberTable
+from gossip.swim.piggyback import Piggyback
+from gossip.swim.timers import Deadlines, Timer
 
 
 class GossipDue(Timer, frozen=True, gc=False):

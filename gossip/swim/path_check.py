@@ -7,24 +7,18 @@ All three are ordinary memberlist pings (docs/protocol 1.4), so every peer acks 
 with an extra field, which peers ignore.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from msgspec import Struct
 
+from gossip.swim.config import SwimConfig
+from gossip.swim.context import Runtime
 from gossip.swim.effects import Effect, OpenStreamPing, PathsChecked
+from gossip.swim.member import Member
+from gossip.swim.piggyback import Piggyback
+from gossip.swim.pings import Pings
 from gossip.swim.timers import Timer
 from gossip.wire.codec import encode, padded_ping
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from gossip.swim.config import SwimConfig
-    from gossip.swim.context import Runtime
-    from gossip.swim.member import Member
-    from gossip.swim.piggyback import Piggyback
-    from gossip.swim.pings import Pings
 
 
 class PathCheckLate(Timer, frozen=True, gc=False):

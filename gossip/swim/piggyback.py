@@ -8,12 +8,12 @@ SWIM's broadcasts go first, then those of the upper layer. A new member gossips 
 which can fill its packets for minutes. The two layers then take turns, so that its queries still go out.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from msgspec import Struct
 
+from gossip.swim.config import SwimConfig
+from gossip.swim.delegate import Delegate
 from gossip.swim.dissemination import (
     COMPOUND_ENTRY_BYTES,
     COMPOUND_HEADER_BYTES,
@@ -23,15 +23,9 @@ from gossip.swim.dissemination import (
 )
 from gossip.swim.effects import Effect, SendPacket
 from gossip.swim.member import CRC_SINCE_PROTOCOL, Member
+from gossip.wire.address import Address
 from gossip.wire.messages import MessageType
 from gossip.wire.packet import MAX_PARTS_SENT
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from gossip.swim.config import SwimConfig
-    from gossip.swim.delegate import Delegate
-    from gossip.wire.address import Address
 
 _ACCUSATIONS = (MessageType.SUSPECT, MessageType.DEAD)
 

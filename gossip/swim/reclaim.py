@@ -18,31 +18,22 @@ This node's own name never moves. For a claim to that name, the pings only estab
 really runs at the claimed address.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from msgspec import Struct
 
 from gossip.errors import RemoteProtocolError
+from gossip.swim.config import SwimConfig
 from gossip.swim.effects import Effect, NameConflict
 from gossip.swim.incarnation import MIN_TIMESTAMP_INCARNATION
-from gossip.swim.timers import Timer
-from gossip.wire.address import unpack_address
+from gossip.swim.member import Member
+from gossip.swim.member_table import MemberTable
+from gossip.swim.piggyback import Piggyback
+from gossip.swim.pings import Pings
+from gossip.swim.timers import Deadlines, Timer
+from gossip.wire.address import Address, unpack_address
 from gossip.wire.codec import encode
-from gossip.wire.messages import Dead, MemberState
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from gossip.swim.config import SwimConfig
-    from gossip.swim.member import Member
-    from gossip.swim.member_table import MemberTable
-    from gossip.swim.piggyback import Piggyback
-    from gossip.swim.pings import Pings
-    from gossip.swim.timers import Deadlines
-    from gossip.wire.address import Address
-    from gossip.wire.messages import Alive
+from gossip.wire.messages import Alive, Dead, MemberState
 
 
 class ReclaimDue(Timer, frozen=True, gc=False):

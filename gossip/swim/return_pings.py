@@ -11,23 +11,17 @@ takes three steps, all with memberlist's ordinary messages:
 The upper layer chooses the members (`gossip.serf.recent_failures`), because SWIM soon forgets a dead member.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping
 
 from msgspec import Struct
 
 from gossip.swim.effects import Effect, OpenPushPull
+from gossip.swim.member_table import MemberTable
+from gossip.swim.piggyback import Piggyback
+from gossip.swim.pings import Pings
+from gossip.wire.address import Address
 from gossip.wire.codec import encode
 from gossip.wire.messages import Suspect
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-
-    from gossip.swim.member_table import MemberTable
-    from gossip.swim.piggyback import Piggyback
-    from gossip.swim.pings import Pings
-    from gossip.wire.address import Address
 
 MAX_PUSH_PULLS = 2
 """Push/pulls per round. When a partition heals, many members ack, and each of them knows the others."""

@@ -7,21 +7,14 @@ join address, it stays alone until a periodic push/pull happens to reach it.
 The other members do keep probing the agent, however. This module uses those pings to find the cluster again.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from msgspec import Struct
 
 from gossip.swim.effects import Effect, OpenPushPull
-from gossip.swim.timers import Timer
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from gossip.swim.member_table import MemberTable
-    from gossip.swim.timers import Deadlines
-    from gossip.wire.address import Address
+from gossip.swim.member_table import MemberTable
+from gossip.swim.timers import Deadlines, Timer
+from gossip.wire.address import Address
 
 
 class StrangerDue(Timer, frozen=True, gc=False):
