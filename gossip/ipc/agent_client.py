@@ -28,11 +28,10 @@ from gossip.public_values import (
 )
 from gossip.serf.effects import UserEventReceived
 from gossip.serf.members import MemberStatus, SerfMember
-from gossip.serf.tags import TAGS_MAGIC
+from gossip.serf.tags import pack_tags
 from gossip.settings.duration import MAX_SECONDS
 from gossip.settings.lenient import bare, quoted
 from gossip.wire.messages import Alive
-from gossip.wire.msgpack_compat import pack_struct
 from gossip.wire.serf_messages import UserEvent
 
 RESPONSE_TIMEOUT = 5.0
@@ -121,9 +120,8 @@ class AgentClient:
         raises `AgentUnreachableError`.
         """
         with self._connect() as connection:
-            connection.stream(
-                ",".join((*_EVENT_CLASSES, USER))
-            )  # before listing, so that no change is missed
+            # Subscribe before listing, so that no change is missed.
+            connection.stream(",".join((*_EVENT_CLASSES, USER)))
             yield _events(connection, _members(connection))
 
     def _connect(self, cluster_time: float = 0.0) -> Client:
@@ -149,7 +147,7 @@ def _snapshot(member: Member) -> SerfMember:
         raise RemoteProtocolError(
             f"member {quoted(member.name)} has the unknown status {quoted(member.status)}"
         )
-    meta = bytes((TAGS_MAGIC,)) + pack_struct(dict(member.tags))
+    meta = pack_tags(member.tags)
     return MemberSnapshot(Alive(0, member.name, member.addr, member.port, meta, b""), status)
 
 

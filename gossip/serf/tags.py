@@ -45,14 +45,18 @@ def is_balancer(tags: Mapping[str, str]) -> bool:
     return DRAIN_VERSION in tags or tags.get(ROLE) == BALANCER_ROLE
 
 
+def pack_tags(tags: Mapping[str, str]) -> bytes:
+    """Return the metadata for `tags`, in their order and whatever its length."""
+    return bytes((TAGS_MAGIC,)) + pack_struct(dict(tags))
+
+
 def encode_tags(tags: Mapping[str, str]) -> bytes:
     """Return the metadata that advertises `tags`, with the keys sorted.
 
     Raises:
         LocalProtocolError: the result would be longer than `MAX_META_BYTES` (512).
     """
-    ordered = {key: tags[key] for key in sorted(tags)}
-    meta = bytes((TAGS_MAGIC,)) + pack_struct(ordered)
+    meta = pack_tags(dict(sorted(tags.items())))
     if len(meta) > MAX_META_BYTES:
         raise LocalProtocolError(
             f"encoded length of tags ({len(meta)}) exceeds limit of {MAX_META_BYTES} bytes"
@@ -62,7 +66,7 @@ def encode_tags(tags: Mapping[str, str]) -> bytes:
 
 def tags_fit(tags: Mapping[str, str]) -> bool:
     """Return whether `tags` are short enough for `encode_tags`."""
-    return len(pack_struct(dict(tags))) < MAX_META_BYTES  # the magic byte takes one more
+    return len(pack_tags(tags)) <= MAX_META_BYTES
 
 
 @lru_cache(maxsize=REMEMBERED_TAGS)
