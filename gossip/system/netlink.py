@@ -39,8 +39,17 @@ def read_assignments() -> list[Assignment]:
         for position, message in enumerate(messages)
         if message[0] in (socket.AF_INET, socket.AF_INET6)
     ]
+    if not _has_choice(assignments):
+        return assignments  # nothing can replace an address, so the MAC addresses do not matter
     virtual = set(filter(_has_virtual_mac, {each.interface for each in assignments}))
     return [each._replace(has_virtual_mac=each.interface in virtual) for each in assignments]
+
+
+def _has_choice(assignments: list[Assignment]) -> bool:
+    """Return whether an IP version has several addresses that another machine could reach."""
+    ips = [each.address.ip for each in assignments]
+    versions = [ip.version for ip in ips if not (ip.is_loopback or ip.is_link_local)]
+    return len(versions) > len(set(versions))
 
 
 def _has_virtual_mac(interface: int) -> bool:
