@@ -8,8 +8,6 @@ Serf's messages travel inside memberlist's "user" messages. There are three grou
 - The remaining types occur only inside other messages, never on their own.
 """
 
-from collections.abc import Callable, Mapping
-
 from msgspec import Struct
 
 from gossip.errors import RemoteProtocolError
@@ -22,8 +20,8 @@ from gossip.wire.serf_messages import (
     JoinIntent,
     LeaveIntent,
     OtherSerfMessage,
-    Query,
     QueryResponse,
+    SerfMessage,
     SerfMessageType,
     UserEvent,
 )
@@ -33,6 +31,8 @@ MAX_MESSAGE_BYTES = 2**16
 
 The limit matters for streams, which could otherwise deliver eight megabytes of nested maps.
 """
+FIRST_DIRECT_TYPE = int(SerfMessageType.QUERY_RESPONSE)
+"""The message types from this one on are never gossiped."""
 
 
 class UserMessages(Struct, eq=False):
@@ -53,56 +53,30 @@ class UserMessages(Struct, eq=False):
             raise RemoteProtocolError(
                 f"serf message of {len(payload)} bytes: expected at most {MAX_MESSAGE_BYTES}"
             )
-        handle = _HANDLERS.get(payload[0] if payload else -1, UserMessages._ignore)
-        handle(self, payload, now)
+        if payload and payload[0] >= FIRST_DIRECT_TYPE:
+            self._receive_direct(decode_serf(payload))
+        else:
+            self._receive_gossip(payload, now)
 
-    def _leave(self, payload: bytes, now: float) -> None:
-        intent = decode_serf_gossip(payload)
-        assert isinstance(intent, LeaveIntent)
-        if self._intents.receive_leave(intent, now):
-            self._broadcasts.send(self._broadcasts.intents, payload)
+    def _receive_gossip(self, payload: bytes, now: float) -> None:
+        message = decode_serf_gossip(payload)  # raises for a push/pull state, which is not gossip
+        if isinstance(message, UserEvent):
+            is_new = self._events.deliver(message)
+            queue = self._broadcasts.events
+        elif isinstance(message, JoinIntent):
+            is_new = self._intents.receive_join(message, now)
+            queue = self._broadcasts.intents
+        elif isinstance(message, LeaveIntent):
+            is_new = self._intents.receive_leave(message, now)
+            queue = self._broadcasts.intents
+        else:
+            is_new = self._queries.receive(message, now)
+            queue = self._broadcasts.queries
+        if is_new:
+            self._broadcasts.send(queue, payload)
 
-    def _join(self, payload: bytes, now: float) -> None:
-        intent = decode_serf_gossip(payload)
-        assert isinstance(intent, JoinIntent)
-        if self._intents.receive_join(intent, now):
-            self._broadcasts.send(self._broadcasts.intents, payload)
-
-    def _event(self, payload: bytes, now: float) -> None:
-        event = decode_serf_gossip(payload)
-        assert isinstance(event, UserEvent)
-        if self._events.deliver(event):
-            self._broadcasts.send(self._broadcasts.events, payload)
-
-    def _query(self, payload: bytes, now: float) -> None:
-        query = decode_serf_gossip(payload)
-        assert isinstance(query, Query)
-        if self._queries.receive(query, now):
-            self._broadcasts.send(self._broadcasts.queries, payload)
-
-    def _response(self, payload: bytes, now: float) -> None:
-        response = decode_serf(payload)
-        assert isinstance(response, QueryResponse)
-        self._queries.receive_response(response)
-
-    def _relay(self, payload: bytes, now: float) -> None:
-        relay = decode_serf(payload)
-        assert isinstance(relay, OtherSerfMessage)
-        self._queries.forward(relay.body)
-
-    def _state(self, payload: bytes, now: float) -> None:
-        decode_serf_gossip(payload)  # always raises, because push/pull state is not a gossip message
-
-    def _ignore(self, payload: bytes, now: float) -> None:
-        decode_serf(payload)  # raises for an unknown type
-
-
-_HANDLERS: Mapping[int, Callable[[UserMessages, bytes, float], None]] = {
-    SerfMessageType.LEAVE: UserMessages._leave,
-    SerfMessageType.JOIN: UserMessages._join,
-    SerfMessageType.PUSH_PULL: UserMessages._state,
-    SerfMessageType.USER_EVENT: UserMessages._event,
-    SerfMessageType.QUERY: UserMessages._query,
-    SerfMessageType.QUERY_RESPONSE: UserMessages._response,
-    SerfMessageType.RELAY: UserMessages._relay,
-}
+    def _receive_direct(self, message: SerfMessage) -> None:
+        if isinstance(message, QueryResponse):
+            self._queries.receive_response(message)
+        elif isinstance(message, OtherSerfMessage) and message.kind is SerfMessageType.RELAY:
+            self._queries.forward(message.body)
