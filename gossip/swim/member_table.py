@@ -145,12 +145,7 @@ class MemberTable:
 
     def has_others_alive(self, count: int = 1) -> bool:
         """Return whether at least `count` other members are alive or suspect."""
-        found = 0
-        for member in self._ring:
-            if found >= count:
-                break
-            found += self.is_live_peer(member)
-        return found >= count
+        return len(self.live_peers(count)) >= count
 
     def _insert(self, member: Member) -> None:
         ring = self._ring

@@ -26,15 +26,13 @@ from msgspec import Struct
 
 from gossip.serf.effects import (
     Effect,
+    MemberEvent,
     MemberFailed,
     MemberJoined,
     MemberLeaving,
     MemberLeft,
     MemberReaped,
-    MemberSuspected,
     MemberUpdated,
-    SuspicionConfirmed,
-    SuspicionRefuted,
     UserEventReceived,
 )
 from gossip.serf.members import MemberStatus
@@ -54,16 +52,6 @@ from gossip.swim.reclaim import MAX_CLAIMS, PING_SPACING, PINGS, PINGS_IF_ALIVE
 from gossip.wire.address import Address
 from gossip.wire.messages import MemberState
 
-MEMBER_EVENTS = (
-    MemberJoined,
-    MemberUpdated,
-    MemberSuspected,
-    SuspicionConfirmed,
-    SuspicionRefuted,
-    MemberLeaving,
-    MemberLeft,
-    MemberFailed,
-)
 FIXED_TIMERS = 14
 """Upper bound on a node's timers that are not tied to another member, such as gossip, probe and reap."""
 
@@ -218,7 +206,7 @@ class PrecedenceChecker(Observer):
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
         """Compare the row of each member named in `effects` with the previous copy of that row."""
         for effect in effects:
-            if isinstance(effect, MEMBER_EVENTS):
+            if isinstance(effect, MemberEvent) and not isinstance(effect, MemberReaped):
                 self._check(host, effect.member.name, now)
 
     def _check(self, host: Host, name: str, now: float) -> None:
@@ -288,7 +276,7 @@ class LamportChecker(NodeChecker):
         for effect in effects:
             if isinstance(effect, MemberReaped):
                 self._statuses.pop((host.name, effect.member.name), None)
-            elif isinstance(effect, MEMBER_EVENTS):
+            elif isinstance(effect, MemberEvent):
                 key = (host.name, effect.member.name)
                 ltime = effect.member.status_ltime
                 if ltime < self._statuses.get(key, 0):
@@ -425,7 +413,7 @@ class RetransmitLimitChecker(NodeChecker):
 
     def check(self, host: Host, node: SerfNode, now: float) -> None:
         """Compare the node's retransmit limit with the size of its member table."""
-        rows, limit = len(node.swim.table), node.retransmit_limit()
+        rows, limit = len(node.swim.table), node.swim.retransmit_limit
         if not _is_correct_limit(limit, rows, self._cluster.config.swim):
             detail = f"{host.name} sends each broadcast {limit} times with {rows} members"
             raise InvariantViolationError("the retransmit limit matches the cluster size", detail, now)
@@ -453,9 +441,8 @@ class PacketRateChecker(Observer):
         gossip = (ceil(1.0 / swim.gossip_interval) + 1) * swim.gossip_nodes
         probes = (ceil(1.0 / swim.probe_interval) + 1) * (1 + swim.indirect_checks + swim.return_pings)
         self._timer_allowance = gossip + probes
-        self._catch_up_allowance = (
-            ceil(10 / swim.probe_interval) + 8 if swim.catch_up else 0
-        )  # pings and checks
+        # A load balancer's pings and checks after an outage.
+        self._catch_up_allowance = ceil(10 / swim.probe_interval) + 8 if swim.catch_up else 0
         self._fast_rounds = MAX_BURST_ROUNDS + swim.fast_gossip_rate if swim.fast_gossip_rate else 0
         # Per host: packets sent, packets received, and packets received one tick earlier.
         self._before: dict[int, tuple[int, int, int]] = {}

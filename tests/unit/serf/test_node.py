@@ -351,7 +351,7 @@ def test_leaving_node_repeats_its_intent_until_it_sends_the_leave_message():
     rig.node.begin_leave(rig.now)
     rig.drain_queues()
     rig.advance(31.0)
-    limit = rig.node.retransmit_limit()
+    limit = rig.node.swim.retransmit_limit
     assert rig.sent(LeaveIntent) == [LeaveIntent(1, ME)] * 2 * limit
     rig.node.finish_leave(rig.now)
     rig.advance(40.0)
@@ -640,7 +640,7 @@ def test_retransmit_count_includes_members_that_swim_has_removed():
     swim = rig.node.swim
     swim.view.forget(swim.table.start_round(rig.now + 1.0))
     swim.wake(rig.now)
-    assert rig.node.retransmit_limit() == 4
+    assert rig.node.swim.retransmit_limit == 4
     rig.drain_queues()
     rig.forget()
     rig.say(UserEvent(5, "deploy"))
