@@ -53,17 +53,14 @@ class SeedTerms(Struct, frozen=True, gc=False):
 _CONFIGURED = SeedTerms(SeedKind.CONFIGURED)
 
 
-class Seeds:
+class Seeds(Struct, eq=False):
     """The seeds of one node, each with the addresses that it last resolved to."""
 
-    __slots__ = ("_answered", "_doubted_until", "_places", "_terms")
-
-    def __init__(self) -> None:
-        self._places: dict[str, tuple[Address, ...]] = {}  # empty if the seed has not resolved to an address
-        # Of the seeds that are not configured. Never changed in place: restored nodes share a default.
-        self._terms: Mapping[str, SeedTerms] = {}
-        self._answered: dict[Address, None] = {}
-        self._doubted_until = float("-inf")
+    _places: dict[str, tuple[Address, ...]] = {}  # empty if the seed has not resolved to an address
+    # Of the seeds that are not configured. Never changed in place: restored nodes share a default.
+    _terms: Mapping[str, SeedTerms] = {}
+    _answered: dict[Address, None] = {}
+    _doubted_until: float = float("-inf")
 
     def __len__(self) -> int:
         """Return the number of seeds."""

@@ -18,6 +18,7 @@ from itertools import chain
 from math import inf
 
 import trio
+from msgspec import Struct, field
 
 from gossip.errors import RemoteProtocolError
 
@@ -27,21 +28,18 @@ def source_of(host: str) -> str:
     return ip_address(host).exploded[:19] if ":" in host else host
 
 
-class ConnectionSlot:
+class ConnectionSlot(Struct, eq=False):
     """The slot of one connection.
 
     While the connection is idle, it may be evicted to make room for another.
     """
 
-    __slots__ = ("held", "is_open", "scope", "since", "source", "standing")
-
-    def __init__(self, source: str, now: float) -> None:
-        self.source = source
-        self.scope = trio.CancelScope()
-        self.since: float | None = now  # when the connection became idle; None while it is busy
-        self.standing = 0  # eviction priority: connections with the lowest value are closed first
-        self.held = 0  # bytes buffered for this connection
-        self.is_open = True
+    source: str
+    since: float | None  # when the connection became idle; None while it is busy
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    standing: int = 0  # eviction priority: connections with the lowest value are closed first
+    held: int = 0  # bytes buffered for this connection
+    is_open: bool = True
 
 
 class ConnectionLimits:

@@ -36,12 +36,11 @@ class Machine(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=Tru
     row: Cost = 0.00002  # per member in a push/pull state that is sent or merged
 
 
-class Program:
+class Program(Struct, eq=False):
     """CPU load other than a running agent, such as an agent's interpreter start-up or an unrelated job."""
 
-    def __init__(self, seconds: float, on_end: Action) -> None:
-        self.seconds = seconds
-        self.on_end = on_end
+    seconds: float
+    on_end: Action
 
 
 class Processor:

@@ -13,6 +13,7 @@ enough. Messages are queued as the bytes that were received, and are never encod
 """
 
 from bisect import bisect_left
+from dataclasses import dataclass, field
 from operator import attrgetter
 
 from gossip.wire.address import Address
@@ -58,6 +59,7 @@ Tier = dict[int, list[Broadcast]]
 _data, _serial = attrgetter("data"), attrgetter("serial")
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class BroadcastQueue:
     """A queue of broadcasts, grouped into tiers by how often they have been sent.
 
@@ -65,30 +67,16 @@ class BroadcastQueue:
     The owner of the queue must drain that list.
     """
 
-    __slots__ = (
-        "_backlog",
-        "_by_key",
-        "_finished",
-        "_first",
-        "_longest",
-        "_max_depth",
-        "_serial",
-        "_size",
-        "dropped",
-        "tiers",
-    )
-
-    def __init__(self, max_depth: int, longest: int, finished: list[int], backlog: Backlog) -> None:
-        self.tiers: list[Tier] = []
-        self._first = 0  # the tiers before this one are empty
-        self.dropped = 0  # broadcasts dropped because the queue was full
-        self._max_depth = max_depth
-        self._longest = longest  # length of the longest broadcast that fits into a packet
-        self._by_key: dict[str | Address, Broadcast] = {}
-        self._size = 0
-        self._serial = 0
-        self._finished = finished
-        self._backlog = backlog
+    _max_depth: int
+    _longest: int  # length of the longest broadcast that fits into a packet
+    _finished: list[int]
+    _backlog: Backlog
+    tiers: list[Tier] = field(default_factory=list)
+    dropped: int = 0  # broadcasts dropped because the queue was full
+    _first: int = 0  # the tiers before this one are empty
+    _by_key: dict[str | Address, Broadcast] = field(default_factory=dict)
+    _size: int = 0
+    _serial: int = 0
 
     def __len__(self) -> int:
         """Return the number of broadcasts still to be sent."""

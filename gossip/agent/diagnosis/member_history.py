@@ -54,14 +54,11 @@ class MemberHistoryEntry(Struct, frozen=True, gc=False):
     evidence: Evidence | None
 
 
-class Case:
+class Case(Struct, eq=False):
     """The history of one member: its entries, oldest first, and the number of entries that were dropped."""
 
-    __slots__ = ("entries", "forgotten")
-
-    def __init__(self) -> None:
-        self.entries: list[MemberHistoryEntry] = []  # a deque would take 700 bytes for each member
-        self.forgotten = 0
+    entries: list[MemberHistoryEntry] = []  # a deque would take 700 bytes for each member
+    forgotten: int = 0
 
     def add(self, entry: MemberHistoryEntry) -> int:
         """Append `entry`. Return 1 if the case grew, or 0 if its oldest entry was dropped to make room."""

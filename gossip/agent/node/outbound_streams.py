@@ -16,6 +16,7 @@ from gossip.agent.node.transport import dial_error
 from gossip.errors import RemoteProtocolError
 from gossip.serf.local_state import OwnState
 from gossip.serving.log.exceptions import BugReporter
+from gossip.serving.resolve import SeedResolver
 from gossip.swim.effects import OpenPushPull, OpenStreamPing
 from gossip.swim.probe import Probe
 from gossip.wire.address import Address
@@ -48,14 +49,8 @@ class OutgoingStreams:
         self.nursery: trio.Nursery | None = None
         self.count = 0  # streams currently open, excluding those for joins
         self.skipped = 0  # streams not opened because the limit was reached
-        self.joins = Joins(
-            host.node,
-            default_port,
-            self._exchange_for_join,
-            host.apply,
-            self._start,
-            host.own_address.postponed,
-        )
+        postponed, resolver = host.own_address.postponed, SeedResolver(default_port)
+        self.joins = Joins(host.node, self._exchange_for_join, host.apply, self._start, postponed, resolver)
         self._host = host
         self._streams = streams
         self._bugs = BugReporter()
