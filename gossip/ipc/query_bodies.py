@@ -64,9 +64,8 @@ class KeyReport(Body):
 
     # By member name, for members that sent a message.
     messages: Annotated[Mapping[str, str], IpcField("Messages", TAGS)] = {}
-    keys: Annotated[Mapping[str, int] | None, IpcField("Keys", nullable(IpcType(_counts, dict)))] = (
-        None  # number of members by base64 key
-    )
+    # The number of members, by base64 key.
+    keys: Annotated[Mapping[str, int] | None, IpcField("Keys", nullable(IpcType(_counts, dict)))] = None
     num_nodes: Annotated[int, IpcField("NumNodes", U64)] = 0
     num_err: Annotated[int, IpcField("NumErr", U64)] = 0
     num_resp: Annotated[int, IpcField("NumResp", U64)] = 0

@@ -82,9 +82,5 @@ def _all_events(node: SerfNode, cases: MemberHistory) -> Iterator[tuple[str, Mem
             yield name, entry
     for member in node.notable_members():
         if cases.case(member.name) is None and member.status is MemberStatus.ALIVE:
-            yield (
-                member.name,
-                MemberHistoryEntry(
-                    "joined", member.changed_at, member.alive.incarnation, member.address, None
-                ),
-            )
+            incarnation, address = member.alive.incarnation, member.address
+            yield member.name, MemberHistoryEntry("joined", member.changed_at, incarnation, address, None)

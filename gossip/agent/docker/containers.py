@@ -14,6 +14,7 @@ from gossip.agent.docker.models import SERVICE_LABEL, ContainerHealth, Details, 
 from gossip.drain.holds import Target
 from gossip.drain.name_suffixes import NEW_SUFFIXES
 from gossip.drain.weights import Weight
+from gossip.system.signals import signal_number
 
 MAX_CONTAINERS = 1024
 """Labelled containers that are tracked; far more than fit into the tags of an agent."""
@@ -265,9 +266,6 @@ def _health_result(health: ContainerHealth) -> bool | None:
 def parse_signal(text: str) -> int:
     """Return the number of a signal such as ``15``, ``TERM`` or ``SIGRTMIN+3``, or 0 if it is unknown."""
     name = text.strip().upper().removeprefix("SIG")
-    if name.isascii() and name.isdigit():
-        return int(name) if len(name) <= 2 else 0
     if match := _REAL_TIME_SIGNAL.fullmatch(name):
         return signal.Signals[f"SIG{match[1]}"] + int(match[2])
-    known = signal.Signals.__members__.get(f"SIG{name}")
-    return 0 if known is None else int(known)
+    return signal_number(text) or 0

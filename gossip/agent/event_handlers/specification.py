@@ -25,9 +25,8 @@ def parse_handlers(specification: str) -> list[EventHandler]:
     """
     before, equals, after = specification.partition("=")
     text, script = (before, after) if equals else (EVERYTHING, before)
-    if not script.strip() or (
-        not equals and script.strip() in KINDS
-    ):  # given just "*", a shell would run the first file in the directory
+    # Given just "*", a shell would run the first file in the directory.
+    if not script.strip() or (not equals and script.strip() in KINDS):
         raise ConfigError(f"event handler {specification!r} has no script: write [FILTER=]SCRIPT")
     elements = [_normalize(element) for element in text.split(",") if element.strip()] or [EVERYTHING]
     try:

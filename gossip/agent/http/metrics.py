@@ -8,7 +8,6 @@ import os
 import resource
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from pathlib import Path
 from zlib import crc32
 
 from gossip.agent.agent import Agent, Section
@@ -33,6 +32,7 @@ from gossip.serf.node import SerfNode
 from gossip.serving.exposition import CONTENT_TYPE, Family, expose, single
 from gossip.serving.http_message import Request, Response
 from gossip.serving.log.handlers import dropped_lines
+from gossip.system.kernel_files import read_file
 from gossip.version import build
 
 DELAY_WINDOW = 60.0
@@ -165,9 +165,8 @@ class Metrics:
         usage = resource.getrusage(resource.RUSAGE_SELF)
         text = "CPU time used."
         yield single("process_cpu_seconds_total", "counter", text, usage.ru_utime + usage.ru_stime)
-        pages = (
-            int(Path("/proc/self/statm").read_text().split()[1]) if Path("/proc/self/statm").exists() else 0
-        )
+        sizes = read_file("/proc/self/statm").split()
+        pages = int(sizes[1]) if sizes else 0
         text = "Resident memory."
         yield single("process_resident_memory_bytes", "gauge", text, pages * os.sysconf("SC_PAGE_SIZE"))
 

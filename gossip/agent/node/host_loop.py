@@ -60,9 +60,8 @@ class HostLoop:
 
     def __init__(self) -> None:
         self._epoll = select.epoll()
-        self._wakeup_fd = os.eventfd(
-            0, os.EFD_NONBLOCK | os.EFD_CLOEXEC
-        )  # wakes the loop from Trio's I/O thread
+        # Wakes the loop from Trio's I/O thread.
+        self._wakeup_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         self._epoll.register(self._wakeup_fd, select.EPOLLIN)
         self._calls: deque[Callable[[], object]] = deque()  # pending Trio scheduler steps
         self._jobs = ThreadJobs(queues=True)

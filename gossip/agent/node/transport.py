@@ -173,14 +173,11 @@ def open_transport(host: str, port: int, *, dual_stack: bool = False) -> Transpo
 
 
 def _bind_with_retries(host: str, port: int) -> tuple[socket.socket, socket.socket]:
-    attempts = PORT_ATTEMPTS if port == 0 else 1
-    while True:
-        attempts -= 1
-        try:
-            return _bind_pair(host, port)
-        except StartError:
-            if not attempts:
-                raise
+    if port == 0:
+        for _ in range(PORT_ATTEMPTS - 1):
+            with suppress(StartError):
+                return _bind_pair(host, port)
+    return _bind_pair(host, port)
 
 
 async def connect(to: Address) -> trio.SocketStream:

@@ -52,6 +52,8 @@ VERBS = {
     "left": "left",
     "reaped": "removed from list",
 }
+Paint = Callable[[str, str], str]
+"""Takes a key of `STYLES` and a text, and returns the text in that style."""
 
 
 class ViewOptions(NamedTuple):
@@ -143,7 +145,7 @@ def render_plain(cluster: Overview, width: int, traffic: TrafficReport = NO_TRAF
     return [line for line in lines[:-1] if line]
 
 
-def _backends(traffic: TrafficReport, room: int, width: int, paint: Callable[[str, str], str]) -> list[str]:
+def _backends(traffic: TrafficReport, room: int, width: int, paint: Paint) -> list[str]:
     """Return a line for each backend that fits into `room`. The first line names the load balancer."""
     lines: list[str] = []
     for severity, summary in traffic.lines[: max(1, room)]:
@@ -153,7 +155,7 @@ def _backends(traffic: TrafficReport, room: int, width: int, paint: Callable[[st
     return lines
 
 
-def _holds(cluster: Overview, room: int, width: int, paint: Callable[[str, str], str]) -> list[str]:
+def _holds(cluster: Overview, room: int, width: int, paint: Paint) -> list[str]:
     """Return two lines for each hold that fits into `room`, and a count of the other holds."""
     shown = cluster.holds[: max(1, room // 2)]
     lines = [""] if shown else []
@@ -166,7 +168,7 @@ def _holds(cluster: Overview, room: int, width: int, paint: Callable[[str, str],
     return lines
 
 
-def _timeline(cluster: Overview, columns: _Columns, paint: Callable[[str, str], str]) -> list[str]:
+def _timeline(cluster: Overview, columns: _Columns, paint: Paint) -> list[str]:
     """Return the events of members and of holds, newest first."""
     lines = [
         *((each.entry.at, _event(each, columns.name, columns.total, paint)) for each in cluster.events),
@@ -175,7 +177,7 @@ def _timeline(cluster: Overview, columns: _Columns, paint: Callable[[str, str], 
     return [line for _, line in sorted(lines, key=lambda each: -each[0])]
 
 
-def _hold_event(event: HoldEvent, columns: _Columns, paint: Callable[[str, str], str]) -> str:
+def _hold_event(event: HoldEvent, columns: _Columns, paint: Paint) -> str:
     start = (
         f"{strftime('%H:%M:%S', localtime(event.at / 1000))}  {fit(printable(event.member), columns.name)}  "
     )
@@ -196,7 +198,7 @@ def _is_service(tag: str) -> bool:
     return tag.startswith(SERVICE) or in_name(tag) != tag
 
 
-def _summary(cluster: Overview, width: int, paint: Callable[[str, str], str]) -> str:
+def _summary(cluster: Overview, width: int, paint: Paint) -> str:
     counts = Counter(map(state_of, cluster.members))
     earlier = sum(member.status == "failed" and not is_recent(member, cluster) for member in cluster.members)
     counts["failed"] -= earlier
@@ -229,7 +231,7 @@ def _agreement(agreement: Agreement, width: int) -> list[str]:
     return [fit(f"All views agree: {text}", width).rstrip()]
 
 
-def _titles(columns: _Columns, paint: Callable[[str, str], str]) -> str:
+def _titles(columns: _Columns, paint: Paint) -> str:
     services = f"{'SERVICES':{columns.services}}  " if columns.services else ""
     text = (
         f"{'NAME':{columns.name}}  {'STATE':{STATE}}  {'SINCE':>{SINCE}}  {'TRIP':>{TRIP}}  {services}DETAILS"
@@ -237,9 +239,7 @@ def _titles(columns: _Columns, paint: Callable[[str, str], str]) -> str:
     return paint("title", text[: columns.total])
 
 
-def _row(
-    member: MemberOverview, cluster: Overview, columns: _Columns, paint: Callable[[str, str], str]
-) -> str:
+def _row(member: MemberOverview, cluster: Overview, columns: _Columns, paint: Paint) -> str:
     state, now = state_of(member), cluster.now
     since = member.suspicion.since if member.suspicion else member.since
     age = duration_text((now - since) / 1000) if since else ""
@@ -271,7 +271,7 @@ def _suspicion_details(suspicion: ActiveSuspicion, now: int) -> str:
     return f"{left} s left, by {accuser}" + (f", {missing} to confirm" if missing > 0 else "")
 
 
-def _event(event: TimelineEvent, name: int, width: int, paint: Callable[[str, str], str]) -> str:
+def _event(event: TimelineEvent, name: int, width: int, paint: Paint) -> str:
     entry, evidence = event.entry, event.entry.evidence
     state = {"confirmed": "suspected", "refuted": "alive", "returned": "alive"}.get(entry.kind, entry.kind)
     by = printable(evidence.reporter) if evidence else ""
