@@ -29,10 +29,6 @@ class LostMembers(Struct, eq=False):
     _timeout: float
     _by_name: dict[str, LostMember] = {}
 
-    def __len__(self) -> int:
-        """Return the number of lost members."""
-        return len(self._by_name)
-
     def __iter__(self) -> Iterator[LostMember]:
         """Iterate over the lost members, oldest entry first."""
         return iter(self._by_name.values())

@@ -62,10 +62,6 @@ class Seeds(Struct, eq=False):
     _answered: dict[Address, None] = {}
     _doubted_until: float = float("-inf")
 
-    def __len__(self) -> int:
-        """Return the number of seeds."""
-        return len(self._places)
-
     def remember(self, names: Iterable[str], terms: SeedTerms = _CONFIGURED) -> None:
         """Add `names` to the seeds, or change the `terms` of those that are seeds already."""
         for name in names:

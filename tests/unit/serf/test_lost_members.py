@@ -24,7 +24,7 @@ def test_lost_member_expires_after_the_timeout():
     lost.add("n1", HOME, 5.0)
     assert names(lost, now=65.0) == ["n1"]
     assert names(lost, now=65.1) == []
-    assert len(lost) == 0
+    assert len(list(lost)) == 0
 
 
 def test_lost_member_is_dropped_when_a_live_member_has_its_address():
@@ -38,10 +38,10 @@ def test_oldest_lost_member_is_evicted_at_the_limit():
     lost = LostMembers(60.0)
     for number in range(MAX_LOST):
         lost.add(f"n{number}", HOME, 0.0)
-    assert len(lost) == MAX_LOST
+    assert len(list(lost)) == MAX_LOST
     assert names(lost)[0] == "n0"
     lost.add("n0", HOME, 1.0)
     lost.add("new", HOME, 1.0)
-    assert len(lost) == MAX_LOST
+    assert len(list(lost)) == MAX_LOST
     assert names(lost)[0] == "n2"
     assert names(lost)[-2:] == ["n0", "new"]

@@ -83,9 +83,9 @@ def test_addresses_of_names_that_are_not_seeds_are_ignored():
 def test_oldest_one_off_seed_is_evicted_at_the_limit_and_configured_seeds_stay():
     seeds = seeds_at(HERE)
     seeds.remember_one_off(["web", *map(str, range(MAX_ONE_OFF_SEEDS))])
-    assert len(seeds) == 1 + MAX_ONE_OFF_SEEDS
+    assert len(seeds.names()) == 1 + MAX_ONE_OFF_SEEDS
     seeds.remember_one_off(["new"])
-    assert len(seeds) == 1 + MAX_ONE_OFF_SEEDS
+    assert len(seeds.names()) == 1 + MAX_ONE_OFF_SEEDS
     assert (*seeds.names()[:2], seeds.names()[-1]) == ("web", "1", "new")
     assert seeds.kind("web") is SeedKind.CONFIGURED
 
