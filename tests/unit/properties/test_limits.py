@@ -94,7 +94,7 @@ def test_name_and_tags_may_have_512_bytes(name, meta_size):
 class EarlyIntents:
     @step(limit=(2, 3))
     def __init__(self, limit):
-        self.buffer, self.limit, self.now, self.stored = RecentIntents(limit, timeout=5), limit, 0, []
+        self.buffer, self.limit, self.now, self.stored = RecentIntents(limit, 5), limit, 0, []
 
     @step(name="abcd", time=range(1, 5), is_join=BOTH)
     def receive(self, name, time, is_join):

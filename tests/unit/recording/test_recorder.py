@@ -28,7 +28,6 @@ READS = {
     "own_state",
     "pending_broadcasts",
     "rejected",
-    "retransmit_limit",
     "saved_state",
     "seeds",
     "expected_names",
