@@ -81,13 +81,14 @@ class Checks:
 
     async def choose_default_checks(self) -> None:
         """Set `by_default` and `exempt`. The release that the command replaces must still be running."""
-        if default_check.PATH in map(path_of, self._options.check):
-            return  # the page must work, so a retry without --check requires it too
         is_wanted = not self._options.check and default_check.PATH not in self._options.check_ignore
+        # A retry without --check requires that page too, but only if it has ever worked.
+        is_named = default_check.PATH in map(path_of, self._options.check)
         for target in self._steps.targets:
-            if is_wanted and await self._needs_default_check(target):
+            needs_page = (is_wanted or is_named) and await self._needs_default_check(target)
+            if needs_page and is_wanted:
                 self.by_default.add(target)
-            elif target.service not in self.exempt:
+            if not needs_page and target.service not in self.exempt:
                 self.exempt += (target.service,)
 
     async def _needs_default_check(self, target: Target) -> bool:

@@ -186,7 +186,8 @@ async def _wait_for_services(steps: Steps, checks: Checks, deadline: float) -> N
     if expects_hold and not _unchecked_hold((await steps.own.view()).me.tags, steps.targets):
         steps.warn("this container was not drained at its start, so it serves clients before its check")
     await checks.learn_requests()
-    if steps.options.replacement is not None and steps.options.replacement.old:
+    has_predecessor = steps.options.replacement is not None and steps.options.replacement.old
+    if has_predecessor and not steps.options.check:
         await checks.choose_default_checks()
     unready = list(steps.targets)
     while unready:

@@ -96,6 +96,13 @@ def test_rollback_need_not_serve_a_page_that_the_failed_deploy_has_not_required(
     assert ([each.exit_code for each in codes], host.tags) == ([124, 0], WEB)
 
 
+@pytest.mark.parametrize("usual", [501, NOT_HTTP])
+def test_site_without_such_a_page_can_leave_out_a_check_that_was_a_mistake(usual):
+    host = Host(usual)
+    codes = [host.install(usual, "a", check=("/",)), host.install(usual)]
+    assert ([each.exit_code for each in codes], host.tags) == ([124, 0], WEB)
+
+
 @pytest.mark.parametrize(("usual", "exit_code"), [(200, 124), (500, 0)])
 def test_retry_after_a_killed_deploy_knows_whether_the_page_has_worked(usual, exit_code):
     killed, left = Host(usual), {}
