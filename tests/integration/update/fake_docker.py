@@ -55,6 +55,7 @@ class Release:
     health: Callable[[float], str] = lambda _: "none"  # by the seconds since the start
     health_test: str = "true"
     health_code: int = 1  # in Docker's log of the health check
+    health_output: str = ""
     image_name: str = "shop-web"
 
 
@@ -342,6 +343,7 @@ def _labels(project: str, service: str) -> dict[str, str]:
 def _render(template: str, container: Container) -> str:
     """Fill in a template of ``docker inspect``. The container has neither ports nor volumes."""
     crashes = int(container.status == "restarting")
+    health = {"ExitCode": container.release.health_code, "Output": container.release.health_output}
     values = {
         ".Name": f"/{container.name}",
         ".Image": container.release.image,
@@ -349,7 +351,7 @@ def _render(template: str, container: Container) -> str:
         ".State.Status": container.status,
         ".State.ExitCode": 3 * crashes,
         ".RestartCount": crashes,
-        "json .State.Health": f'{{"Log":[{{"ExitCode":{container.release.health_code},"Output":""}}]}}',
+        "json .State.Health": json.dumps({"Log": [health]}, separators=(",", ":")),
         "json .Config.Healthcheck": f'{{"Test":["{container.release.health_test}"],"Interval":5000000000}}',
     }
     template = re.sub(r"\{\{(range|if) .*\{\{end}}", "", template)

@@ -400,6 +400,14 @@ def test_health_check_that_awaits_the_admission_is_skipped(docker):
     assert_serving(docker, "new")
 
 
+def test_health_check_of_version_0_12_that_awaits_the_admission_is_skipped(docker):
+    docker.up("running")
+    output = "not ready: web not in rotation (lb: drained)"
+    docker.release = Release("new", health=lambda _: "unhealthy", health_output=output)
+    succeed(docker, "--wait 0s")
+    assert_serving(docker, "new")
+
+
 def test_assets_without_a_page_are_refused_before_any_change(docker):
     docker.up("running")
     code, output = docker.update("--check-assets")
