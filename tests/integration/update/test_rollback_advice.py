@@ -65,6 +65,18 @@ def test_rollback_has_no_check_that_the_previous_release_fails(docker, has_label
     assert docker.checks[-1].endswith("--last --wait 5m")
 
 
+@pytest.mark.parametrize("state", ["exited", "restarting", "paused"])
+def test_rollback_keeps_its_check_if_the_oldest_container_does_not_run(docker, state):
+    docker.up(state, "running")
+    assert command_in(docker.update("--check /health")[1]).endswith(" --check /health")
+
+
+def test_rollback_keeps_the_check_of_a_slow_page(docker):
+    docker.release = Release("old", failing_flag="--wait=0")
+    docker.up("running")
+    assert command_in(docker.update("--check /slow")[1]).endswith(" --check /slow")
+
+
 @pytest.mark.parametrize("has_plugin", [True, False], ids=["v2", "v1"])
 def test_rollback_does_not_pull_the_bad_image_again(docker, has_plugin):
     docker.write("compose.yaml", "pull_policy: always")
