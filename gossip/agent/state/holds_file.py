@@ -6,6 +6,7 @@ commands that owned the other holds are gone, and the services start afresh.
 
 import json
 import os
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -21,6 +22,8 @@ from gossip.system.runtime_directory import SHARED_MEMORY, boot_id, is_private, 
 MAX_BYTES = 4096
 OBSOLETE_PREFIX = "baseline."
 """Deploys of 0.12.0 have stored such tags, also in the agent's ``tags_file``. They are dropped."""
+_OBSOLETE_VALUE = re.compile(r"(\+?[0-9a-f]{6} ?)+")
+"""The digests in such a tag. An operator's own tag may have the same prefix."""
 
 
 def holds_path(environ: Mapping[str, str], name: str, address: str) -> Path:
@@ -42,9 +45,13 @@ def restore_tags(path: Path, tags: Mapping[str, str]) -> dict[str, str]:
     if not is_same_boot:
         remaining = (hold.abandoned() for hold in holds)
         holds = [hold for hold in remaining if hold is not None and hold.phase is Phase.FAILED]
-    restored = {tag: value for tag, value in tags.items() if not tag.startswith(OBSOLETE_PREFIX)}
+    restored = {tag: value for tag, value in tags.items() if not _is_obsolete(tag, value)}
     restored |= release_tags(saved) | override_tags(saved)
     return with_holds(restored, holds) if holds else restored
+
+
+def _is_obsolete(tag: str, value: str) -> bool:
+    return tag.startswith(OBSOLETE_PREFIX) and _OBSOLETE_VALUE.fullmatch(value) is not None
 
 
 def _read(path: Path) -> tuple[dict[str, str], bool]:

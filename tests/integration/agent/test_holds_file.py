@@ -64,6 +64,11 @@ def test_baseline_that_version_0_12_has_stored_is_dropped(path):
     assert restore_tags(path, {"svc.web": "80"}) == {"svc.web": "80", "rel.web": "v42"}
 
 
+def test_tags_file_loses_a_baseline_but_keeps_an_operators_tag_with_that_prefix(path):
+    tags = {"baseline.web": "+9f04c1 3b7a20", "baseline.os": "debian-12"}
+    assert restore_tags(path, tags).keys() & tags.keys() == {"baseline.os"}
+
+
 @pytest.mark.parametrize(
     "content",
     [b"", b"\xff", b"[]", b"{}", b'{"holds": 1}', b'{"holds": {"hold.a": []}}', b"[" * 4000],
