@@ -1,7 +1,8 @@
 """Parses certificates and private keys, and combines a chain and its key into one PEM file. No I/O."""
 
+import base64
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 
 from cryptography import x509
@@ -61,14 +62,14 @@ def parse(content: bytes) -> Parsed:
         return _parse_der(content)
     if is_truncated(content):
         raise CertificateError("the file is incomplete")
-    blocks = [(match[1], match[0]) for match in PEM_BLOCK.finditer(content)]
+    blocks = PEM_BLOCK.findall(content)
     if content.strip() and not blocks:
         raise CertificateError("the file is not in PEM format; save it as PEM text in UTF-8")
-    certificates = [block for label, block in blocks if label == b"CERTIFICATE"]
-    keys = [block for label, block in blocks if label.endswith(b"PRIVATE KEY")]
+    if any(label.startswith(b"ENCRYPTED") or b",ENCRYPTED" in body for label, body in blocks):
+        raise CertificateError("the private key is encrypted; store it without a passphrase")
     return Parsed(
-        tuple(_load_certificate(x509.load_pem_x509_certificate, block) for block in certificates),
-        tuple(_load_key(serialization.load_pem_private_key, block) for block in keys),
+        tuple(_load_certificate(_decode(body)) for label, body in blocks if label == b"CERTIFICATE"),
+        tuple(_load_key(_decode(body)) for label, body in blocks if label.endswith(b"PRIVATE KEY")),
     )
 
 
@@ -125,15 +126,23 @@ def is_authority(certificate: x509.Certificate) -> bool:
 
 def _parse_der(content: bytes) -> Parsed:
     with suppress(CertificateError):
-        return Parsed((_load_certificate(x509.load_der_x509_certificate, content),))
+        return Parsed((_load_certificate(content),))
     with suppress(CertificateError):
-        return Parsed((), (_load_key(serialization.load_der_private_key, content),))
+        return Parsed((), (_load_key(content),))
     raise CertificateError("the file is damaged, or is not in PEM format")
 
 
-def _load_certificate(load: Callable[[bytes], x509.Certificate], data: bytes) -> x509.Certificate:
+def _decode(body: bytes) -> bytes:
+    """Return the DER data of a PEM block. The library's PEM parser rejects the blank lines of pasted text."""
     try:
-        certificate = load(data)
+        return base64.b64decode(body)
+    except ValueError:
+        raise CertificateError("the file is damaged") from None
+
+
+def _load_certificate(der: bytes) -> x509.Certificate:
+    try:
+        certificate = x509.load_der_x509_certificate(der)
         # The library parses these fields only on access.
         _ = certificate.subject, certificate.issuer, certificate.extensions, public_key_of(certificate)
         _ = certificate.not_valid_before_utc, certificate.not_valid_after_utc
@@ -143,14 +152,12 @@ def _load_certificate(load: Callable[[bytes], x509.Certificate], data: bytes) ->
     return certificate
 
 
-def _load_key(load: Callable[..., PrivateKeyTypes], data: bytes) -> PrivateKeyTypes:
+def _load_key(der: bytes) -> PrivateKeyTypes:
     try:
         # The library's validation tests the primes, which takes 0.06 s at 2048 bits and 0.4 s at 4096.
-        key = load(data, password=None, unsafe_skip_rsa_key_validation=True)
+        key = serialization.load_der_private_key(der, None, unsafe_skip_rsa_key_validation=True)
         if isinstance(key, rsa.RSAPrivateKey):
             _check_rsa_numbers(key.private_numbers())
-    except TypeError:  # the library's error for a missing password
-        raise CertificateError("the private key is encrypted; store it without a passphrase") from None
     except (*_PARSING_ERRORS, ZeroDivisionError):
         raise CertificateError("the private key is damaged, or uses an unsupported algorithm") from None
     return key

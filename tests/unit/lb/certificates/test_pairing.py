@@ -72,10 +72,13 @@ def test_chain_survives_any_order_and_any_division_into_files(intermediates, dat
         SHOP.combined.replace(b"\n", b"\r\n"),
         SHOP.combined.replace(b"\n", b" \n    "),
         SHOP.combined.replace(b"\n", b""),
+        SHOP.combined.replace(b"\n", b"\n\n"),
+        SHOP.combined.replace(b"\n-----END", b"\n\n-----END"),
+        SHOP.chain + key_as(SHOP).replace(b"PRIVATE KEY", b"RSA PRIVATE KEY"),
         SHOP.combined.decode().encode("utf-8-sig"),
         b"0 s:CN = caf\xe9\n" + SHOP.combined,
     ],
-    ids=["CRLF", "indented", "one line", "byte-order mark", "comment"],
+    ids=["CRLF", "indented", "one line", "double-spaced", "blank line", "label", "BOM", "comment"],
 )
 def test_file_from_an_editor_or_a_web_page_is_read(content):
     assert only_pair(a=content) == only_pair(a=SHOP.combined)
