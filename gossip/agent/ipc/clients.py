@@ -1,7 +1,7 @@
 """Finds out who an RPC client without a token is, and what it may do.
 
-A Unix socket reports its peer. For TCP, the client's socket is looked up in the kernel's table of this
-network namespace (proc_net(5)), so that Serf's own client needs to send nothing extra.
+A Unix socket reports its peer. For TCP, the client's socket is looked up in this network namespace
+(sock_diag(7), or else proc_net(5)), so that Serf's own client needs to send nothing extra.
 """
 
 import grp
@@ -19,6 +19,7 @@ import trio
 
 from gossip.agent.access import Access
 from gossip.agent.node.interfaces import interface_addresses
+from gossip.system.socket_owner import tcp_socket_owner
 
 PACKAGE_GROUP = "gossip"
 """The group that the packages create. The unit's own group is dynamic, so no user can be added to it."""
@@ -102,7 +103,9 @@ async def peer_uid(connection: trio.socket.SocketType) -> int | None:
         client, server = connection.getpeername()[:2], connection.getsockname()[:2]
     except OSError:
         return None
-    # Use a thread, because the socket table of a busy load balancer is long.
+    if (uid := tcp_socket_owner(client, server)) is not None:
+        return uid
+    # A sandbox may forbid that lookup. Use a thread, because the socket table of a busy host is long.
     return await trio.to_thread.run_sync(_tcp_owner, client, server, abandon_on_cancel=True)
 
 

@@ -6,6 +6,7 @@ import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 import trio
@@ -13,6 +14,7 @@ import trio
 from gossip.agent.ipc.clients import peer_uid
 from gossip.ipc.client import Client, KeyChangeError
 from gossip.ipc.protocol import Command
+from gossip.system.socket_owner import tcp_socket_owner
 from tests.integration.agent.keys_harness import NEW, OLD
 from tests.support.agents import OURS
 from tests.support.waiting import TIMEOUT, eventually
@@ -112,3 +114,24 @@ def test_tcp_clients_user_is_known_until_it_closes_its_socket(listen, connect):
                 assert trio.run(peer_uid, accepted) == NOBODY
                 client.close()
                 assert trio.run(peer_uid, accepted) is None
+
+
+def test_tcp_clients_user_is_found_without_reading_the_table_of_all_sockets(monkeypatch):
+    """A busy web server has tens of thousands of sockets, and `AgentClient` connects for each call."""
+    opened = []
+    real_open = Path.open
+
+    def recording_open(path, *args, **options):
+        opened.append(path)
+        return real_open(path, *args, **options)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()):
+        monkeypatch.setattr(Path, "open", recording_open)
+        with trio.socket.from_stdlib_socket(listener.accept()[0]) as accepted:
+            assert trio.run(peer_uid, accepted) == os.geteuid()
+    assert Path("/proc/self/net/tcp") not in opened
+
+
+def test_listener_is_not_taken_for_a_client_that_had_its_port():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        assert tcp_socket_owner(listener.getsockname(), ("127.0.0.1", 7373)) is None
