@@ -28,6 +28,8 @@ from gossip.wire.address import Address
 
 REMEDY = f"give each site its own GOSSIP_LABEL, or join them with GOSSIP_RETRY_JOIN={SEED}:{GOSSIP_PORT}"
 _COMPOSE_NAME = re.compile(rf"([^.]+)([-_])\d+(?:{'|'.join(map(re.escape, ALL_SUFFIXES))})?\.(.+)")
+_REPLACED_ID = re.compile(r"\A[0-9a-f]{12}_(?=.+[-_].+[-_]\d)")
+"""Compose puts this before a replacement's name, and leaves it there if the replacement is interrupted."""
 
 log = logging.getLogger("gossip.agent")
 
@@ -61,7 +63,7 @@ class _Container(NamedTuple):
 
     def aliases(self) -> dict[str, str]:
         """Return each project that the name allows, longest first, with the alias that would confirm it."""
-        parts = _COMPOSE_NAME.fullmatch(self.dns_name)
+        parts = _COMPOSE_NAME.fullmatch(_REPLACED_ID.sub("", self.dns_name))
         if parts is None:
             return {}
         stem, separator, network = parts.groups()

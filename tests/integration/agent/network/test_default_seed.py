@@ -77,6 +77,8 @@ async def among_two(seed="gossip", shared=None, **settings):
         ("shop-web-1", "web", "shop-haproxy-1", "blog-haproxy-1"),
         ("shop_web_1", "web", "shop_haproxy_1", "blog_haproxy_1"),
         ("shop-web-12.unchecked", "web", "shop_haproxy_1", "blog-haproxy-1"),
+        ("0123456789ab_shop-web-1", "web", "shop-haproxy-1", "blog-haproxy-1"),
+        ("shop-web-1", "web", "0123456789ab_shop-haproxy-1", "blog-haproxy-1"),
         ("shop-web-1", "web", "shop-haproxy-1", "shop-staging-haproxy-1"),
         ("shop-staging-web-1", "web", "shop-staging-haproxy-1", "shop-haproxy-1"),
         ("shop-staging-web-1", "staging-web", "shop-haproxy-1", "shop-staging-haproxy-1"),
