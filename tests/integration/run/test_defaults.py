@@ -30,6 +30,17 @@ def test_member_says_that_it_starts_with_its_application_if_its_tags_have_room(p
     assert ("lb_run" in agent.members()["app"].tags) is has_tag
 
 
+def test_tags_file_does_not_pass_the_tag_on_to_an_agent_that_runs_alone(parent, tmp_path):
+    tags_file = tmp_path / "tags.json"
+    parent.variables["GOSSIP_TAGS_FILE"] = str(tags_file)
+    parent.start(*parent.server())
+    eventually(parent.members, TIMEOUT, lambda: parent.errors)
+    agent = Agent("app", parent.host, OURS, parent.process, None)
+    assert agent.run("tags", "--set", "zone=eu").returncode == 0
+    assert "lb_run" in agent.members()["app"].tags
+    assert "lb_run" not in tags_file.read_text()
+
+
 @pytest.fixture
 def taken_name(parent, cluster):
     """Give the host name to another member, and make that member's cluster the seed of `parent`."""
