@@ -6,7 +6,7 @@ decided about the option. The managed block has them on a marked ``default-serve
 """
 
 import re
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Iterator, Mapping, Sequence
 
 from lb.haproxy.backend.choices import affinity_of
 from lb.haproxy.config.parser import Line, Section, server_options, unquoted
@@ -22,6 +22,8 @@ _TLS = re.compile(
     r"(no-)?(check-)?(ssl.*|sni.*|alpn)|verify(host)?|(ca|crl)-file|crt|cipher.*|(force|no)-(tls|ssl)v.*"
 )
 _CLEAR_TRANSPORT = re.compile(r"(check-)?(send-proxy.*|proto)|proxy-v2-options")
+_PROXY_PROTOCOL = re.compile(r"(check-)?send-proxy.*|proxy-v2-options|set-proxy-v2-tlv-fmt.*")
+"""Each of these options alone makes HAProxy send a PROXY header, with a request or with a health check."""
 _PROTOCOL = re.compile(r"ssl|send-proxy.*|proto")
 """A server cannot understand a request that has the wrong choice of one of these options."""
 _OTHER_PORTS = ("port", "agent-port")
@@ -45,7 +47,7 @@ def inherited_lines(proxy: Proxy, previous: Section | None) -> tuple[str, ...]:
         options = {name: value for name, value in options.items() if _is_transport(name)}
     if options.get("weight") == "0":  # the operator has retired the lines, not the backend
         del options["weight"]
-    defaults = proxy.server_keywords()
+    defaults = server_options(proxy.default_options)
     options = {name: value for name, value in options.items() if not _is_decided(name, defaults)}
     return (f"default-server {_format(options)}  {_MARK}",) if options else ()
 
@@ -60,7 +62,8 @@ def lines_out_of_rotation(proxy: Proxy) -> Iterator[str]:
 
 def protocol_conflict(proxy: Proxy) -> str | None:
     """Return why it is unknown how to talk to a member's server in `proxy`, or None."""
-    (shared, differing), defaults = _compare(_own_options(proxy), proxy), proxy.server_keywords()
+    shared, differing = _compare(_own_options(proxy), proxy)
+    defaults = server_options(proxy.default_options)
     inherits_tls = "ssl" in shared and not _is_decided("ssl", defaults)
     for name in differing:
         is_needed = _PROTOCOL.fullmatch(name) or (inherits_tls and _TLS.fullmatch(name))
@@ -73,9 +76,13 @@ def _is_transport(option: str) -> bool:
     return bool(_TLS.fullmatch(option) or _CLEAR_TRANSPORT.fullmatch(option))
 
 
-def _is_decided(option: str, defaults: Set[str]) -> bool:
+def _is_decided(option: str, defaults: Mapping[str, str]) -> bool:
     """Return whether the options of the operator's ``default-server`` lines turn `option` on or off."""
     if "no-ssl" in defaults and _TLS.fullmatch(option):
+        return True
+    if _PROXY_PROTOCOL.fullmatch(option) and any(name.startswith("no-send-proxy") for name in defaults):
+        return True
+    if option == "check-proto" and defaults.get("proto") == "h1":
         return True
     if option.startswith("send-proxy"):  # its versions exclude each other
         return any(name.removeprefix("no-").startswith("send-proxy") for name in defaults)
