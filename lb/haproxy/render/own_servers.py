@@ -21,6 +21,7 @@ _NOT_SHARED = frozenset((*_INDIVIDUAL, *_FOR_HOST_NAMES, "check", "no-check"))
 _TLS = re.compile(
     r"(no-)?(check-)?(ssl.*|sni.*|alpn)|verify(host)?|(ca|crl)-file|crt|cipher.*|(force|no)-(tls|ssl)v.*"
 )
+_TLS_NAMES = ("verifyhost", "sni", "check-sni")
 _CLEAR_TRANSPORT = re.compile(r"(check-)?(send-proxy.*|proto)|proxy-v2-options")
 _PROXY_PROTOCOL = re.compile(r"(check-)?send-proxy.*|proxy-v2-options|set-proxy-v2-tlv-fmt.*")
 """Each of these options alone makes HAProxy send a PROXY header, with a request or with a health check."""
@@ -37,17 +38,18 @@ def inherited_lines(proxy: Proxy, previous: Section | None) -> tuple[str, ...]:
     `previous` is the section of `proxy` in the current haproxy.cfg, with its managed blocks.
     """
     servers = _own_options(proxy)
-    options = _compare(servers, proxy)[0]
-    if not servers and previous is not None:
-        marked = (line for line in previous.lines if line.text.rstrip().endswith(_MARK))
-        options = server_options([word for line in marked for word in line.words[1:]])
+    defaults, earlier = server_options(proxy.default_options), _marked_options(previous)
+    options = _compare(servers, proxy)[0] if servers else earlier
+    if len(servers) == 1 and "ssl" in defaults:
+        # The operator has chosen the members' TLS. A name that is only on this line may be its host's own.
+        own_names = [name for name in _TLS_NAMES if options.get(name) != earlier.get(name)]
+        options = {name: value for name, value in options.items() if name not in own_names}
     if not options.keys().isdisjoint(_OTHER_PORTS):  # a member advertises one port, and may have no other
         options = {name: value for name, value in options.items() if not _CHECK_OPTION.fullmatch(name)}
     if len(servers) < 2:  # a single line does not show which of its options suit other servers
         options = {name: value for name, value in options.items() if _is_transport(name)}
     if options.get("weight") == "0":  # the operator has retired the lines, not the backend
         del options["weight"]
-    defaults = server_options(proxy.default_options)
     options = {name: value for name, value in options.items() if not _is_decided(name, defaults)}
     return (f"default-server {_format(options)}  {_MARK}",) if options else ()
 
@@ -70,6 +72,13 @@ def protocol_conflict(proxy: Proxy) -> str | None:
         if is_needed and not _is_decided(name, defaults):
             return f"the server lines differ in {name}: choose for new servers on a default-server line"
     return None
+
+
+def _marked_options(section: Section | None) -> dict[str, str]:
+    """Return the options that members have inherited in `section` of the current haproxy.cfg."""
+    lines = section.lines if section else ()
+    marked = (line for line in lines if line.text.rstrip().endswith(_MARK))
+    return server_options([word for line in marked for word in line.words[1:]])
 
 
 def _is_transport(option: str) -> bool:

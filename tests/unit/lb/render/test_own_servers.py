@@ -81,6 +81,14 @@ def test_transport_outlasts_the_last_line_until_the_operator_changes_it(default,
     assert new_options(edited) == new_options(rendered(edited, "a")) == expected
 
 
+@pytest.mark.parametrize(("hosts", "expected"), [("ab", {}), ("aa", {"verifyhost": "a", "sni": "str(a)"})])
+def test_name_of_the_last_line_reaches_members_only_if_the_lines_have_shared_it(hosts, expected):
+    lines = (f"verifyhost {host} sni str({host})" for host in hosts)
+    before = rendered(with_lines(*lines, default="ssl verify none"), "a", "b")
+    edited = "".join(line for line in before.splitlines(True) if "server own1" not in line)
+    assert new_options(edited) == TLS | expected
+
+
 @pytest.mark.parametrize(
     ("lines", "option", "choice"),
     [
