@@ -16,6 +16,7 @@ from lb.haproxy.backend.assemble import Features, assemble, default_server_lines
 from lb.haproxy.backend.choices import overriding_lines, read_choices
 from lb.haproxy.backend.cookies import sticky
 from lb.haproxy.backend.modes import Mode
+from lb.haproxy.backend.old_worker_routing import closing_rule
 from lb.haproxy.backend.tuning import decide
 from lb.haproxy.backend.waiting import script
 from lb.haproxy.backend.waiting.plan import DEFAULTS_LINES, Waiting, listener_section, plan_waiting
@@ -159,7 +160,7 @@ class ManagedBlockRenderer:
             has_weights = self._has_weights or any(s.weight != DEFAULT_WEIGHT for s in backend.servers)
             servers = [self._server_line(s, protection, has_weight=has_weights) for s in backend.servers]
             rules_point = self.file.rules_point(proxy.section, with_responses=backend.name in self._waiting)
-            parts[rules_point] = protection.rules
+            parts[rules_point] = (*self._closing_rules(proxy), *protection.rules)
             end = self.file.end_of(proxy.section)  # may equal `rules_point`
             parts[end] = (
                 *parts.get(end, ()),
@@ -184,6 +185,15 @@ class ManagedBlockRenderer:
     def waiting_in(self, plan: Plan) -> Mapping[str, Waiting]:
         """Return how the requests of each backend of `plan` wait, if they do."""
         return {each.name: self._waiting[each.name] for each in plan.backends if each.name in self._waiting}
+
+    def _closing_rules(self, proxy: Proxy) -> tuple[str, ...]:
+        """Return the rules for an idle client that `IDLE_CLOSE` has kept in a worker without servers."""
+        name = proxy.section.name
+        reaches_current_worker = self._waiting.get(name, Waiting()).uses_listener
+        if not self.closing_on_response or not proxy.is_http or reaches_current_worker:
+            return ()
+        # The rules of a ``listen`` section also apply to the requests that it sends to other backends.
+        return () if proxy.find("use_backend") else (closing_rule(name),)
 
     def _managed_servers(self, plan: Plan) -> Plan:
         """Return `plan` without the servers that already have a ``server`` line written by the operator."""

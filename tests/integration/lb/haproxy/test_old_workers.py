@@ -258,6 +258,20 @@ class TestClients:
                 await worker.follow("set server web/b state ready")
                 assert await worker.servers(cookie="ID=a") == {"b"}
 
+    async def test_lose_their_connection_if_no_known_server_remains_in_a_user_managed_file(self, site):
+        own_file = configuration(site, {}, {}, ["balance source"]).replace(RULE, b"")
+        own_file = own_file.replace(b"option idle-close-on-response\n", b"")
+        site.renderer = ManagedBlockRenderer(own_file, ["web"], site.render_config)
+        async with web_servers("a", "b") as ports:
+            old = site.content({"a": ports["a"]})
+            async with old_worker(site, old, site.content(ports)) as worker:
+                await worker.follow("set server web/b state ready")
+                assert await worker.servers() == {"a"}
+                await worker.follow("set server web/a state maint")
+                with pytest.raises(ConnectionError):
+                    await worker.clients[0].get()
+                assert await Client(site).get() == "b"
+
 
 def use_settings(site, **settings):
     shutil.copy(SCRIPT, site.directory / COPY_NAME)
