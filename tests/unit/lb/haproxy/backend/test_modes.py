@@ -73,6 +73,10 @@ def behaviour(given):
         (["option tcpka"], {"srvtcpka-cnt": "19", "may_close_streams": True}),
         (["srvtcpka-idle 60s"], {"srvtcpka-idle": "60s", "srvtcpka-cnt": "19", "may_close_streams": False}),
         (["option tcpka", "srvtcpka-cnt 5", "retries 0"], {"srvtcpka-idle": "0", "srvtcpka-cnt": "5"}),
+        (
+            ["retries 0", "option srvtcpka", "srvtcpka-idle 1s", "srvtcpka-intvl 1s", "srvtcpka-cnt 19"],
+            {"srvtcpka-idle": "1s", "may_close_streams": True},
+        ),
         (["option persist"], {"option redispatch": "0", "keepalive": False}),
         (["force-persist if { src 10.0.0.1 }", "stick on src"], {"option redispatch": "0"}),
         (["option persist", "option redispatch 2"], {"option redispatch": "2", "keepalive": True}),
