@@ -29,7 +29,7 @@ _COUNTER = re.compile(r"track-sc\(?(\d+)")
 _BLOCKING_LINES = (
     *(("option", name) for name in ("allbackups", "originalto", "forwarded")),
     *(("http-request", name) for name in ("set-timeout", "set-dst", "set-dst-port")),
-    *(("redirect",), ("tcp-request", "content")),
+    *(("redirect",), ("tcp-request", "content"), ("use-fcgi-app",)),
 )
 _BLOCKING_OPTIONS = frozenset(("backup", "track", "redir", "socks4", "namespace", "source", "crt"))
 """With ``crt``, the listener would let any local process use HAProxy's client certificate."""

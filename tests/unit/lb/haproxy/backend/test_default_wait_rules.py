@@ -56,6 +56,7 @@ def test_script_knows_the_id_of_the_backup_server():
         {"lines": ("balance source",)},
         {"lines": ("cookie SRV insert",)},
         {"lines": ("option allbackups",)},
+        {"lines": ("use-fcgi-app php", "default-server proto fcgi")},
         {"lines": ("http-request return status 200 if { nbsrv eq 0 }",)},
     ],
     ids=str,
