@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from lb.haproxy.backend import defaults
 from lb.haproxy.backend.rule_kinds import is_old_worker_rule, is_page_cookie_rule
 from lb.haproxy.config.line_values import line_value, option_values
-from lb.haproxy.config.parser import Line, server_options, split_words
+from lb.haproxy.config.parser import Line, server_options, split_words, unquoted
 from lb.haproxy.config.proxy import Proxy
 from lb.policy.traffic.inputs import Affinity
 
@@ -37,10 +37,11 @@ class Choices(Struct, frozen=True, kw_only=True):
     keepalive_option: bool | None  # whether the operator has turned TCP keepalive on or off
     keepalive_keywords: Set[str]  # such as "srvtcpka-idle"
     suits_keepalive: bool  # closing a silent connection leads to a retry
+    takes_sni_from_request: bool  # a client can make the TLS handshake with a healthy server fail
     is_checked: bool
     has_check_timing: bool  # ``timeout check``, or any of `_TIMING_KEYWORDS`
     server_options: Mapping[str, str]  # from the operator's ``default-server`` lines
-    server_keywords: Set[str]  # the names of `server_options`, and of observe options edited in the template
+    server_keywords: Set[str]  # the names of `server_options`, and of the template's edits about being DOWN
     timeouts: Set[str]  # such as "connect"
 
 
@@ -59,6 +60,7 @@ def read_choices(proxy: Proxy) -> Choices:
         keepalive_option=keepalive_option(proxy),
         keepalive_keywords={keyword for keyword in defaults.KEEPALIVE if proxy.find(keyword)},
         suits_keepalive=_suits_keepalive(proxy),
+        takes_sni_from_request=_takes_sni_from_request(proxy),
         # HAProxy rejects a check on a server that tracks another server.
         is_checked=proxy.server_keywords().isdisjoint(("no-check", "track")),
         has_check_timing=any(_check_timing_lines(proxy)),
@@ -88,13 +90,14 @@ def read_draft(draft: Proxy, own_lines: Iterable[str], timeout_connect: str) -> 
     options = option_values(server_options(draft.default_options))
     edited = {key for key, value in option_values(defaults.FAST_CHECKS).items() if options.get(key) != value}
     has_own_timing = not _TIMING_KEYWORDS.isdisjoint(choices.server_options)
-    edited_observe_options = options.keys() & (edited & OBSERVE_KEYWORDS | {"on-marked-down"})
+    edited_options = options.keys() & (edited & OBSERVE_KEYWORDS | {"on-marked-down", "slowstart"})
     return replace(
         choices,
         has_retries=choices.has_retries or draft.find("retries") is None,
         has_retry_on=retry_on is None or line_value(retry_on.words) not in unedited,
+        takes_sni_from_request=_takes_sni_from_request(draft),
         has_check_timing=has_own_timing or not edited.isdisjoint(("fastinter", "fall")),
-        server_keywords=choices.server_keywords | edited_observe_options,
+        server_keywords=choices.server_keywords | edited_options,
     )
 
 
@@ -153,6 +156,12 @@ def _placement_rules(proxy: Proxy, *keywords: str) -> Iterator[Line]:
     """Yield the lines with one of `keywords`, except the rule that applies only in an old worker."""
     lines = (line for line in proxy.effective_lines if line.words[0] in keywords)
     return (line for line in lines if not is_old_worker_rule(line))
+
+
+def _takes_sni_from_request(proxy: Proxy) -> bool:
+    # From HAProxy 3.3, a server without ``sni`` gets the request's host.
+    options = server_options(proxy.default_options)
+    return "ssl" in options and not unquoted(options.get("sni", "")).startswith("str(")
 
 
 def _suits_keepalive(proxy: Proxy) -> bool:

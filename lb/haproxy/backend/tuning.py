@@ -78,6 +78,8 @@ def _marks_down(choices: Choices, settings: Settings, mode: Mode) -> bool:
         return False
     if not settings.waits and _returns_slowly(choices, settings):
         return False
+    if not settings.waits and choices.takes_sni_from_request:
+        return False  # a request for an unknown host fails its handshake with every server
     when_down = (*OBSERVE_KEYWORDS, "on-marked-down", "inter", "downinter", "fall", "rise")
     return settings.uses_listener and choices.server_keywords.isdisjoint(when_down)
 

@@ -117,6 +117,21 @@ def test_one_refused_connection_does_not_mark_down_a_server_that_would_return_sl
     assert marks_down_on_error(proxy) is marks_down
 
 
+@pytest.mark.parametrize(
+    ("options", "marks_down"),
+    [("ssl sni req.hdr(host)", False), ("ssl", False), ("ssl sni str(web.internal)", True)],
+)
+def test_handshake_that_depends_on_the_request_does_not_mark_down_a_server(options, marks_down):
+    proxy = parse_config(renderer({"lines": (f"default-server {options}",)}).render(PLAN)).proxies["api"]
+    assert marks_down_on_error(proxy) is marks_down
+
+
+@pytest.mark.parametrize("options", ["ssl sni req.hdr(host)", "slowstart 30s"])
+def test_server_options_of_a_template_prevent_the_mark_down_too(options):
+    template = default_template().replace("    balance ", f"    default-server {options}\n    balance ")
+    assert not marks_down_on_error(parse_config(renderer(template=template).render(PLAN)).proxies["api"])
+
+
 def test_own_file_does_not_wait():
     assert not loads_script(
         ManagedBlockRenderer(ORDINARY.encode(), ("nodes",), RenderConfig()).render(plan("a"))
