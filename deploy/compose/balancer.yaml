@@ -17,6 +17,7 @@ services:
       GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key # also for an image whose agent lacks this default
       GOSSIP_BIND: ${ADDRESS:-}
       GOSSIP_RETRY_JOIN: ${SEED:-}
+      GOSSIP_LB_CONFIG: ${LB_CONFIG:-} # only for a settings file other than /etc/gossip/lb.toml
       GOSSIP_LB_LISTEN: ${ADDRESS:-}:${HTTP_PORT:-8080}
       GOSSIP_LB_WAIT_FOR_SERVER: ${WAIT_FOR_SERVER:-} # such as 60s, if a restart takes longer than 15 s
       GOSSIP_LB_ROUTES: ${ROUTES:-} # such as "*=web,shop.example.com=shop"

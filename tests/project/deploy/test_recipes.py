@@ -149,3 +149,8 @@ def test_new_seeds_restart_no_nomad_task():
     templates = re.findall(r"local\.seeds[^}]*", text_of("nomad"))
     assert templates
     assert all('change_mode = "noop"' in template for template in templates)
+
+
+def test_settings_file_of_any_name_reaches_the_load_balancer_on_a_compose_host():
+    services = yaml.safe_load(files("deploy/compose/balancer.yaml"))["services"]
+    assert services["haproxy"]["environment"]["GOSSIP_LB_CONFIG"] == "${LB_CONFIG:-}"
