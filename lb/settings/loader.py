@@ -89,7 +89,7 @@ def load_settings(
 def load_lb_config(
     overrides: Mapping[str, object] = {},
     config_file: Path | None = None,
-    environ: Mapping[str, str] | None = None,
+    environ: Mapping[str, str] = os.environ,
 ) -> LbConfig:
     """Return the load balancer's validated settings."""
     return explained_lb_config(overrides, config_file, environ).config
@@ -98,10 +98,10 @@ def load_lb_config(
 def explained_lb_config(
     overrides: Mapping[str, object] = {},
     config_file: Path | None = None,
-    environ: Mapping[str, str] | None = None,
+    environ: Mapping[str, str] = os.environ,
 ) -> Merged[LbConfig]:
     """Return the load balancer's validated settings, with the source of each value."""
-    sources = _read_sources(overrides, config_file, os.environ if environ is None else environ)
+    sources = _read_sources(overrides, config_file, environ)
     merged = _with_implied_backends(merge(LbConfig, sources.ordered))
     if "https" in merged.origins and not merged.config.https_listen:
         raise ConfigError(
@@ -115,14 +115,13 @@ def explained_lb_config(
 def load_haproxy_access(
     overrides: Mapping[str, object],
     config_file: Path | None = None,
-    environ: Mapping[str, str] | None = None,
+    environ: Mapping[str, str] = os.environ,
 ) -> LbConfig:
     """Load the settings for a command that needs only HAProxy's paths, sockets and executable.
 
     The settings that determine the content of haproxy.cfg are not validated, because they may be consistent
     only together with the flags of ``gossip-lb run``.
     """
-    environ = os.environ if environ is None else environ
     without_backends = {name: value for name, value in environ.items() if not is_backend_variable(name)}
     sources = _read_sources(overrides, config_file, without_backends)
     config = merge(LbConfig, sources.ordered).config
@@ -131,10 +130,9 @@ def load_haproxy_access(
 
 
 def conflict_warnings(
-    overrides: Mapping[str, object], config_file: Path | None, environ: Mapping[str, str] | None = None
+    overrides: Mapping[str, object], config_file: Path | None, environ: Mapping[str, str] = os.environ
 ) -> list[str]:
     """Return a warning for each variable and each setting of the load balancer that has no effect."""
-    environ = os.environ if environ is None else environ
     sources = _read_sources(overrides, config_file, environ)
     merged = merge(LbConfig, sources.ordered)
     return [
@@ -147,7 +145,7 @@ def conflict_warnings(
 def explained_agent_config(
     overrides: Mapping[str, object] = {},
     config_files: Sequence[Path] = (),
-    environ: Mapping[str, str] | None = None,
+    environ: Mapping[str, str] = os.environ,
     lb_config_file: Path | None = None,
 ) -> Merged[AgentConfig]:
     """Return the settings of the embedded agent, with its default tags and the source of each value."""
@@ -158,7 +156,7 @@ def explained_agent_config(
     return Merged(config, origins)
 
 
-def agent_file_sources(config_file: Path | None, environ: Mapping[str, str] | None = None) -> list[Source]:
+def agent_file_sources(config_file: Path | None, environ: Mapping[str, str] = os.environ) -> list[Source]:
     """Return the embedded agent's part of the load balancer's settings file, if there is such a file."""
     path = find_settings_file(config_file, environ)
     return [] if path is None else [read_file_sources(path).agent]
@@ -202,9 +200,8 @@ def _backend_names(file: Source, environ: Mapping[str, str], flags: Source) -> t
 
 
 def _variables_that_name_backends(environ: Mapping[str, str]) -> dict[str, str]:
-    wanted: set[str] = set()
-    for setting in _SETTINGS_THAT_NAME_BACKENDS:
-        wanted.update(settings_of(LbConfig)[setting].variables(ENVIRONMENT_PREFIX))
+    settings = (settings_of(LbConfig)[name] for name in _SETTINGS_THAT_NAME_BACKENDS)
+    wanted = {variable for setting in settings for variable in setting.variables(ENVIRONMENT_PREFIX)}
     return {name: value for name, value in environ.items() if bare(name) in wanted}
 
 

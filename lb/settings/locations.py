@@ -93,7 +93,6 @@ def read_settings_file(path: Path) -> tuple[dict[str, object], dict[str, object]
     return content, table
 
 
-def find_settings_file(config_file: Path | None, environ: Mapping[str, str] | None = None) -> Path | None:
+def find_settings_file(config_file: Path | None, environ: Mapping[str, str] = os.environ) -> Path | None:
     """Return the load balancer's settings file, if there is one. `config_file` is the value of the flag."""
-    environ = os.environ if environ is None else environ
     return config_file or named_file(environ, LB_CONFIG) or default_file(environ, DEFAULT_FILE_NAME)
