@@ -6,12 +6,10 @@ and an address that uses an unknown environment variable is skipped.
 """
 
 import re
-from collections.abc import Iterator, Mapping
-from functools import lru_cache
+from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import IPv6Address, ip_address
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from gossip.text.host_port import MAX_PORT, host_port
 from lb.haproxy.config.parser import Line, Section, sections, unquoted
@@ -44,9 +42,14 @@ def listeners(content: bytes, variables: Variables | None = None) -> dict[Listen
     `variables` is HAProxy's environment, or None if it is unknown. An address is skipped if it uses a
     variable that is set neither in `variables` nor by the configuration itself.
     """
+    return listeners_in(sections(content), variables)
+
+
+def listeners_in(found: Iterable[Section], variables: Variables | None) -> dict[Listener, tuple[str, ...]]:
+    """Return the `listeners` of a configuration that is already parsed."""
     return {
         listener: line.words[address_index + 1 :]
-        for line, address_index, known in _listening_lines(content, variables)
+        for line, address_index, known in _listening_lines(found, variables)
         for address in addresses(line.words[address_index], known)
         for listener in parse_listener(address)
     }
@@ -91,28 +94,17 @@ def _canonical_host(host: str, version: str | None) -> str:
 
 
 def _listening_lines(
-    content: bytes, variables: Variables | None
+    found: Iterable[Section], variables: Variables | None
 ) -> Iterator[tuple[Line, int, Variables | None]]:
     """Yield each line that opens a listener, the index of its address token, and the variables in effect."""
     known = variables
-    for section in _global_and_bind_lines(content):
+    for section in found:
         for line in section.lines:
             if section.keyword == "global":
                 known = variables_after(line, known)
             address_index = _index_of_address(section, line)
             if address_index and len(line.words) > address_index:
                 yield line, address_index, known
-
-
-@lru_cache(maxsize=1)  # each status command asks about the running configuration, which may be large
-def _global_and_bind_lines(content: bytes) -> tuple[Section, ...]:
-    """Return the sections of `content` with only the lines that decide where HAProxy listens."""
-    reduced = []
-    for section in sections(content):
-        is_global = section.keyword == "global"
-        lines = tuple(line for line in section.lines if is_global or _index_of_address(section, line))
-        reduced.append(replace(section, lines=lines))
-    return tuple(reduced)
 
 
 def _index_of_address(section: Section, line: Line) -> int:

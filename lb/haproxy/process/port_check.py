@@ -12,6 +12,7 @@ connections between them. `find_shared` detects that case.
 
 import errno
 import socket
+from collections.abc import Iterable
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
@@ -19,7 +20,8 @@ from pathlib import Path
 from gossip.errors import os_reason
 from gossip.run.process_table import may_own_socket
 from gossip.system.tcp_listeners import all_listeners
-from lb.haproxy.config.bind import Listener, Variables, listeners
+from lb.haproxy.config.bind import Listener, Variables, listeners, listeners_in
+from lb.haproxy.config.parser import Section
 from lb.haproxy.process.inspection import running_master, shares_network_namespace
 from lb.policy.validation import WILDCARDS
 
@@ -53,14 +55,14 @@ def find_unbindable(
     return ""
 
 
-def find_shared(running: bytes, variables: Variables | None, master: Path) -> str:
+def find_shared(running: Iterable[Section], variables: Variables | None, master: Path) -> str:
     """Describe a listener of another process that takes connections from HAProxy, or return "".
 
     `running` is the configuration of the HAProxy whose master socket is `master`. The result is also "" if
     this process may not see which sockets that HAProxy has.
     """
     found = all_listeners()
-    for configured, options in listeners(running, variables).items():
+    for configured, options in listeners_in(running, variables).items():
         if "interface" in options or "namespace" in options:
             continue
         inodes = [inode for host, port, inode in found if _includes(configured, Listener(str(host), port))]

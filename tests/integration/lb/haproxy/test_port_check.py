@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from lb.haproxy.config.parser import sections
 from lb.haproxy.failover.full_marker import write_full_marker
 from lb.haproxy.process import port_check
 from tests.support.paths import ROOT
@@ -172,7 +173,7 @@ def test_only_another_process_on_haproxys_address_is_reported(tmp_path: Path, bi
         port = stack.enter_context(socket.create_server((HOST, 0), reuse_port=True)).getsockname()[1]
         second = stack.enter_context(socket.create_server((HOST, port), reuse_port=True))
         running = config(bind.format(host=HOST, port=port))
-        find = partial(port_check.find_shared, running, None)
+        find = partial(port_check.find_shared, sections(running), None)
         assert find(Path(master.getsockname())) == ""
         stack.enter_context(held_by_another_process(second))
         assert ("also listens on port" in find(Path(master.getsockname()))) is is_reported
