@@ -7,6 +7,7 @@ A reload and an edit first load a candidate and have it verified. If that fails,
 import logging
 from collections.abc import Set
 from contextlib import suppress
+from dataclasses import dataclass
 
 import trio
 
@@ -40,6 +41,7 @@ NEW_BACKEND_POLL_INTERVAL = 0.1
 _RELOADED = "configuration reloaded"
 
 
+@dataclass(eq=False)
 class CurrentSite:
     """Holds `site`, and passes each new site to the components that depend on it.
 
@@ -47,29 +49,21 @@ class CurrentSite:
         installed: set when `site` is replaced. A new event then takes its place.
     """
 
-    def __init__(
-        self,
-        site: Site,
-        agent: AgentConfig,
-        target: SyncTarget,
-        applier: ConfigApplier,
-        balancer: HAProxyBalancer,
-        controller: Controller,
-        certificates: CertificateService,
-    ) -> None:
-        self.site = site
+    site: Site
+    _agent: AgentConfig
+    _target: SyncTarget
+    _applier: ConfigApplier
+    _balancer: HAProxyBalancer
+    _controller: Controller
+    _certificates: CertificateService
+
+    def __post_init__(self) -> None:
         self.installed = trio.Event()
-        self._agent = agent
-        self._target = target
-        self._applier = applier
-        self._balancer = balancer
-        self._controller = controller
-        self._certificates = certificates
-        certificates.use(site.certificates)
+        self._certificates.use(self.site.certificates)
         self._lock = trio.Lock()  # one reload or edit at a time
         self._is_taking_over = False  # the haproxy.cfg of another program stays until there is a server
-        controller.on_decision.append(self._note_decision)
-        target.haproxy.observer.listeners.append(self._note_addresses)
+        self._controller.on_decision.append(self._note_decision)
+        self._target.haproxy.observer.listeners.append(self._note_addresses)
 
     def begin(self, restored: RestoredServers) -> None:
         """Start with the servers of the previous run."""

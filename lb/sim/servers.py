@@ -10,6 +10,8 @@ from functools import lru_cache, partial
 from math import inf
 from random import Random
 
+from msgspec import Struct, field
+
 from gossip.serf.members import MemberStatus
 from gossip.serf.tags import SERVICE
 from gossip.sim.cluster import Cluster
@@ -66,43 +68,40 @@ _OUTCOMES = {
 }
 
 
-class SharedFaults:
+class SharedFaults(Struct, eq=False):
     """The faults that all servers have at the same time, whatever their release."""
 
-    def __init__(self) -> None:
-        self.database_outages = 0  # in progress; every health check and every request needs the database
-        self.has_had_outage = False
-        self.error_share = 0.0  # the fraction of requests that get a 500, as with one broken URL
+    database_outages: int = 0  # in progress; every health check and every request needs the database
+    has_had_outage: bool = False
+    error_share: float = 0.0  # the fraction of requests that get a 500, as with one broken URL
 
 
-class Departure:
+class Departure(Struct, eq=False):
     """What really happened during a graceful leave. No response of a load balancer is part of it."""
 
-    def __init__(self, began: float) -> None:
-        self.began = began
-        self.drained_at = inf  # when the agent stopped waiting for the load balancers
-        self.absent: set[str] = set()  # load balancers that the agent did not know as running members
-        self.disturbed: set[str] = set()  # load balancers that a fault has kept from the agent for a while
+    began: float
+    drained_at: float = inf  # when the agent stopped waiting for the load balancers
+    absent: set[str] = set()  # load balancers that the agent did not know as running members
+    disturbed: set[str] = set()  # load balancers that a fault has kept from the agent for a while
 
     def has_waited(self, seconds: float) -> bool:
         """Return whether the drain is over, and has taken at least so long."""
         return self.began + seconds - TIME_TOLERANCE <= self.drained_at < inf
 
 
-class ServerProcess:
+class ServerProcess(Struct, eq=False):
     """One listening server process. A restarted server is a new object."""
 
-    def __init__(self, owner: str, backend: str, since: float, vacant_since: float = -inf) -> None:
-        self.owner = owner  # the name of the member on whose host it runs
-        self.backend = backend  # the backend whose application it runs
-        self.departure: Departure | None = None  # set once its agent is told to leave
-        self.release = Release.GOOD
-        self.shared_faults = SharedFaults()
-        self.since = since
-        self.vacant_since = vacant_since  # when the previous process at this address stopped
-        self.predecessor = ""  # the owner of that process, if it stopped together with its agent
-        self.is_running = True
-        self.on_death: dict[Hashable, Callable[[], None]] = {}  # a callback for each request in flight
+    owner: str  # the name of the member on whose host it runs
+    backend: str  # the backend whose application it runs
+    since: float
+    vacant_since: float = -inf  # when the previous process at this address stopped
+    predecessor: str = ""  # the owner of that process, if it stopped together with its agent
+    shared_faults: SharedFaults = field(default_factory=SharedFaults)
+    departure: Departure | None = None  # set once its agent is told to leave
+    release: Release = Release.GOOD
+    is_running: bool = True
+    on_death: dict[Hashable, Callable[[], None]] = {}  # a callback for each request in flight
 
     @property
     def passes_check(self) -> bool:
@@ -172,11 +171,11 @@ class Servers:
         address = (host.address.host, port or int(host.tags.get("port", BACKEND["port"])))
         if address not in self._processes:
             service = service or host.tags.get(POOL, POOLS[0])
+            vacant_since = self._vacated_at.get(address, -inf)
+            predecessor = self._stopped_with_agent.pop(address, "")
             self._processes[address] = ServerProcess(
-                host.name, service, self._cluster.now, self._vacated_at.get(address, -inf)
+                host.name, service, self._cluster.now, vacant_since, predecessor, self.shared_faults
             )
-            self._processes[address].shared_faults = self.shared_faults
-            self._processes[address].predecessor = self._stopped_with_agent.pop(address, "")
 
     def set_tags(self, host: Host, tags: Mapping[str, str]) -> None:
         """Replace the tags of `host`.

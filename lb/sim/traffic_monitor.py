@@ -8,6 +8,7 @@ that interval.
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from math import inf
 
 from gossip.sim.cluster import Cluster
@@ -32,34 +33,28 @@ IDLE_INTERVAL = 1.0
 """Seconds between two polls while the judge needs no fast ones."""
 
 
+@dataclass(eq=False)
 class TrafficMonitor:
     """Polls for the load balancer on `host`, until its process stops.
 
     `on_ejection` gets each change of an ejection. `on_exclusion` is called when the policy has new causes.
     """
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        host: Host,
-        policy: Reconciler,
-        haproxy: SimulatedHAProxy,
-        on_ejection: Callable[[Event], None],
-        on_exclusion: Callable[[], None],
-    ) -> None:
+    _cluster: Cluster
+    _host: Host
+    _policy: Reconciler
+    _haproxy: SimulatedHAProxy
+    _on_ejection: Callable[[Event], None]
+    _on_exclusion: Callable[[], None]
+
+    def __post_init__(self) -> None:
         self.error_rates = ErrorRates()
         self.history = ReleaseHistory()
-        self._cluster = cluster
-        self._host = host
-        self._node = host.node
-        self._policy = policy
-        self._haproxy = haproxy
-        self._on_ejection = on_ejection
-        self._on_exclusion = on_exclusion
+        self._node = self._host.node
         self._judge = Judge(self.error_rates)
-        affinity = Affinity.SESSION if policy.sticky_backends else Affinity.NONE
+        affinity = Affinity.SESSION if self._policy.sticky_backends else Affinity.NONE
         rules = BackendRules(eject=Eject.FAILING, affinity=affinity)
-        self._rules = dict.fromkeys(policy.config.backends, rules)
+        self._rules = dict.fromkeys(self._policy.config.backends, rules)
         self._recorded_at = self._judged_at = -inf
         self._poll()
 
