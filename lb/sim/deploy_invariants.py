@@ -14,6 +14,8 @@ A load balancer is *absent* while it has failed or left, and the deploy has stop
 from collections.abc import Mapping, Sequence
 from typing import NoReturn
 
+from msgspec import Struct
+
 from gossip.deploy.host import Risk
 from gossip.deploy.outcome import DeployOutcome
 from gossip.drain.holds import holds_in
@@ -38,15 +40,19 @@ DRAIN_UNCONFIRMED = frozenset({Risk.NO_BALANCER_KNOWN, Risk.BALANCER_ABSENT})
 _EXCUSES_FOR_NEW_REQUEST = DRAIN_UNCONFIRMED | {Risk.LAST_SERVER}  # a backend's last server is not drained
 
 
-class DeployCheck:
-    """Checks the invariants for `deploys`, a list that grows during the run."""
+class SiteCheck(Struct, eq=False):
+    """The base of the checks on a site's deploys. The list of deploys grows during the run."""
 
-    def __init__(
-        self, site: Site, balancers: Mapping[str, SimulatedBalancer], deploys: Sequence[SimulatedDeploy]
-    ) -> None:
-        self._site = site
-        self._balancers = balancers
-        self._deploys = deploys
+    _site: Site
+    _balancers: Mapping[str, SimulatedBalancer]
+    _deploys: Sequence[SimulatedDeploy]
+
+    def _fail(self, rule: str, detail: str) -> NoReturn:
+        raise InvariantViolationError(rule, detail, self._site.cluster.now, self._site.log)
+
+
+class DeployCheck(SiteCheck):
+    """Checks the invariants of each single deploy."""
 
     def check_request(self, balancer: str, server: Server) -> None:
         """Fail if `balancer` sends a new request to `server` while a deploy's command runs on that host.
@@ -122,6 +128,3 @@ class DeployCheck:
         for host in self._site.cluster.up():
             if any(hold.is_in_progress for hold in holds_in(host.tags)):
                 self._fail(NO_DEADLOCK, f"{host.name} still has the hold of a deploy that has ended")
-
-    def _fail(self, rule: str, detail: str) -> NoReturn:
-        raise InvariantViolationError(rule, detail, self._site.cluster.now, self._site.log)

@@ -4,14 +4,10 @@ A server may then stay drained only if its release is bad or unknown. A release 
 was killed or interrupted.
 """
 
-from collections.abc import Mapping, Sequence
-
 from gossip.deploy.outcome import Result
 from gossip.serf.members import MemberStatus
-from gossip.sim.errors import InvariantViolationError
 from gossip.sim.host import Host, PauseMode
-from lb.sim.balancer import SimulatedBalancer
-from lb.sim.deploy_host import SimulatedDeploy, Site
+from lb.sim.deploy_invariants import SiteCheck
 from lb.sim.roles import POOLS
 from lb.sim.servers import Release
 
@@ -20,16 +16,10 @@ MAX_RECOVERY_TIME = 5.0
 """Seconds for which a backend may have a healthy application, but no server in rotation."""
 
 
-class RecoveryCheck:
-    """Checks the invariant from the first of `deploys` on. That list grows during the run."""
+class RecoveryCheck(SiteCheck):
+    """Checks the invariant from the first deploy on."""
 
-    def __init__(
-        self, site: Site, balancers: Mapping[str, SimulatedBalancer], deploys: Sequence[SimulatedDeploy]
-    ) -> None:
-        self._site = site
-        self._balancers = balancers
-        self._deploys = deploys
-        self._unused_since: dict[tuple[str, str], float] = {}  # by load balancer and healthy host
+    _unused_since: dict[tuple[str, str], float] = {}  # by load balancer and healthy host
 
     def note_tick(self) -> None:
         """Check all load balancers."""
@@ -43,7 +33,7 @@ class RecoveryCheck:
         for (name, host), since in self._unused_since.items():
             if now >= since + MAX_RECOVERY_TIME:
                 detail = f"{name} has no server, although {host} has been healthy since {since:g} s"
-                raise InvariantViolationError(RECOVERS, detail, now, self._site.log)
+                self._fail(RECOVERS, detail)
 
     def _unused(self, balancer: str, pool: str) -> list[str]:
         """Return the hosts that `balancer` should use, if it has no server of `pool` in rotation."""

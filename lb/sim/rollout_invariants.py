@@ -5,16 +5,11 @@ The load balancers enforce these limits. They give each deploy a *turn* to run i
 A deploy does not count if it was killed, has no contact with the load balancer, or repairs a broken host.
 """
 
-from collections.abc import Mapping, Sequence
-from typing import NoReturn
-
 from gossip.drain.holds import RELEASE_SEPARATOR
 from gossip.serf.members import MemberStatus
 from gossip.sim.cluster import TICK
-from gossip.sim.errors import InvariantViolationError
-from lb.sim.balancer import SimulatedBalancer
-from lb.sim.deploy_host import SimulatedDeploy, Site
-from lb.sim.deploy_invariants import DRAIN_UNCONFIRMED
+from lb.sim.deploy_host import SimulatedDeploy
+from lb.sim.deploy_invariants import DRAIN_UNCONFIRMED, SiteCheck
 from lb.sim.promised_limits import ABSENT_TIME, max_deploys
 from lb.sim.roles import POOL
 
@@ -24,16 +19,10 @@ NOT_WIDENED = "a fault that all hosts share never widens a rollout"
 CONTAINED = "a release that fails its deploy reaches at most max_unavailable hosts"
 
 
-class RolloutCheck:
-    """Checks the invariants for `deploys`, a list that grows during the run."""
+class RolloutCheck(SiteCheck):
+    """Checks the invariants that concern all deploys together."""
 
-    def __init__(
-        self, site: Site, balancers: Mapping[str, SimulatedBalancer], deploys: Sequence[SimulatedDeploy]
-    ) -> None:
-        self._site = site
-        self._balancers = balancers
-        self._deploys = deploys
-        self._lost: set[tuple[str, SimulatedDeploy]] = set()  # (load balancer, a deploy that it has lost)
+    _lost: set[tuple[str, SimulatedDeploy]] = set()  # (load balancer, a deploy that it has lost)
 
     def note_tick(self) -> None:
         """Note the deploys that no longer have a turn, because a load balancer has lost their agents."""
@@ -93,6 +82,3 @@ class RolloutCheck:
         hosts = sorted({each.host_name for each in deploys if each.command_started_at is not None})
         if len(hosts) > at_most:
             self._fail(self._limit_rule(CONTAINED), f"{release} has reached {', '.join(hosts)}")
-
-    def _fail(self, rule: str, detail: str) -> NoReturn:
-        raise InvariantViolationError(rule, detail, self._site.cluster.now, self._site.log)
