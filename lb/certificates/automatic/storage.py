@@ -5,7 +5,6 @@ a certificate, its key and its backoff never disagree.
 """
 
 import hashlib
-import os
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -152,7 +151,6 @@ class Storage(Struct, frozen=True):
             for directory in (self.directory.parent, self.directory, self.hosts_directory):
                 directory.mkdir(mode=0o700, exist_ok=True)
             replace_file(path, encoded, prefix=".new.", durable=True)
-            _sync_directory(path.parent)
         except OSError as error:
             raise StorageError(f"cannot write {path}: {os_reason(error)}") from None
 
@@ -188,15 +186,6 @@ def _load(path: Path, kind: type[_File[Value]]) -> Value | None:
         raise StorageError(str(error)) from None
     except (msgspec.MsgspecError, ValueError, RecursionError):
         return None  # a new account or certificate is better than a site that expires
-
-
-def _sync_directory(directory: Path) -> None:
-    """Make a rename survive a power loss."""
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def _digest(text: str) -> str:
