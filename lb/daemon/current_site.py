@@ -18,7 +18,7 @@ from gossip.ipc.reload_bodies import ReloadResult
 from lb.certificates.service import CertificateService
 from lb.controller import Controller
 from lb.haproxy.balancer import HAProxyBalancer
-from lb.haproxy.files.origin import read_from_disk
+from lb.haproxy.files.origin import FileOrigin, read_from_disk
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.restore import RestoredServers
 from lb.haproxy.sync.target import SyncTarget
@@ -67,7 +67,7 @@ class CurrentSite:
 
     def begin(self, restored: RestoredServers) -> None:
         """Start with the servers of the previous run."""
-        self._is_taking_over = restored.origin.has_foreign_servers
+        self._is_taking_over = restored.origin is FileOrigin.FOREIGN
         self._controller.start_from(restored.claims, is_replacing=self._is_taking_over)
 
     def _note_decision(self, step: PlanStep, _now: float) -> None:
@@ -132,7 +132,7 @@ class CurrentSite:
             accept()
             await self._add_backends(site)
             await self._install_loaded(site, _RELOADED)
-            self._certificates.retry_orders()
+            self._certificates.ordering.retry()  # the operator may have repaired the cause
         changed = changed_keys(before, settings)
         log.info("load balancer configuration reloaded", extra={"changed": ",".join(changed)})
         if needs_restart:

@@ -16,22 +16,12 @@ from lb.haproxy.files.config_file import ConfigFile
 class FileOrigin(Enum):
     """The origin of the file as it was found. The values are texts for the log, worded after any repair."""
 
-    NOWHERE = "there is none"
+    NOWHERE = "there is none"  # and no copy from which to restore it
     OURS = "this program wrote it"
     REPAIRABLE = "it was damaged; the last known good one was restored"
     EDITED = "this program wrote it, and somebody changed it"  # and no good file can replace it
     SHARED = "somebody else wrote it, and this program the marked lines"
     FOREIGN = "somebody else wrote it"
-
-    @property
-    def is_first_start(self) -> bool:
-        """Whether there is neither a file, nor a copy from which to restore it."""
-        return self is FileOrigin.NOWHERE
-
-    @property
-    def has_foreign_servers(self) -> bool:
-        """Whether the file exists, and gossip-lb has written none of its servers."""
-        return self is FileOrigin.FOREIGN
 
 
 class FileOnDisk(Struct, frozen=True):

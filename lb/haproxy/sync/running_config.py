@@ -138,7 +138,8 @@ class RunningConfig:
         """
         if self.trust.is_broken(table.worker):
             return None
-        matches = await self._find_by_digest(table)  # a file and its edited copy have the same digest
+        # A file and its edited copy have the same digest.
+        matches = [config for config in await self._candidates() if _has_digest_of(table, config)]
         for config in matches:
             if await self.trust.establish(config.content, table.worker):
                 self.known.remember(config)
@@ -169,10 +170,6 @@ class RunningConfig:
             if config.digest is not None and config.digest == table.loaded_digest(config.digest_variable):
                 return config
         return None
-
-    async def _find_by_digest(self, table: ServerTable) -> list[ParsedConfig]:
-        """Return all configurations with the worker's digest. An edited copy shares its original's digest."""
-        return [config for config in await self._candidates() if _has_digest_of(table, config)]
 
     async def _candidates(self) -> list[ParsedConfig]:
         saved = await self.known.read_good_file()  # after a restart, no recent configuration is known
