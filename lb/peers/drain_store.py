@@ -70,13 +70,12 @@ class DrainStore:
         at = round(time.time() * MILLISECONDS)
         return DrainRecord(name, is_on, at if before is None else max(at, before.at + 1))
 
-    def merge(self, records: Iterable[DrainRecord]) -> bool:
-        """Store the `records` that are newer than the known records. Return whether any was stored.
+    def merge(self, records: Iterable[DrainRecord]) -> None:
+        """Store the `records` that are newer than the known records.
 
         Raises:
             FullError: too many members are drained to store all `records`. Those that fit are still stored.
         """
-        has_changed = False
         rejected: list[str] = []
         # Undrains first: they make room.
         for record in sorted(records, key=lambda record: record.is_on):
@@ -87,14 +86,12 @@ class DrainStore:
                 rejected.append(record.member)
                 continue
             self._records[record.name] = record
-            has_changed = True
         if rejected:
             names = listed([repr(name) for name in rejected], 1)
             raise FullError(
                 f"{MAX_DRAINS} servers are drained already, so there is no room for {names}; "
                 "end a drain with 'gossip-lb undrain'"
             )
-        return has_changed
 
     def load(self) -> None:
         """Load the records that the previous run saved. This method blocks.

@@ -17,9 +17,10 @@ def kept(tmp_path) -> DrainStore:
 
 def test_latest_record_wins_regardless_of_arrival_order(kept):
     on, off = DrainRecord(b"web-1", True, 1), DrainRecord(b"web-1", False, 2)
-    assert kept.merge([on])
-    assert kept.merge([off])
-    assert not kept.merge([on])
+    kept.merge([on])
+    assert kept.members == {"web-1": 1}
+    kept.merge([off])
+    kept.merge([on])
     assert kept.members == {}
 
 
