@@ -17,6 +17,7 @@ import trio
 from lb.demo.log_reader import LogReader
 from lb.demo.sandbox import GOSSIP_PORT, HTTP_PORT, RPC_PORT, STATS_PORT, Sandbox
 from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
+from lb.system.probes import find_accepting
 
 LB = "lb"
 LISTEN_TIMEOUT = 15.0
@@ -183,7 +184,8 @@ class DemoCluster:
         """Start an agent once its web server listens. Both gossip and Serf accept these flags."""
         host = self.sandbox.host(number)
         with trio.fail_after(LISTEN_TIMEOUT):
-            await _wait_listening(host, HTTP_PORT)
+            while not await find_accepting([(host, HTTP_PORT)]):  # noqa: ASYNC110 - another process listens
+                await trio.sleep(_POLL)
         flags = [
             *(f"-node={name}", f"-bind={host}:{GOSSIP_PORT}", f"-rpc-addr={host}:{RPC_PORT}"),
             *("-profile=lan", "-tag", "role=backend", "-tag", f"port={HTTP_PORT}"),
@@ -199,13 +201,3 @@ def has_serf() -> bool:
 
 def _agent(name: str) -> str:
     return f"{name}-agent"
-
-
-async def _wait_listening(host: str, port: int) -> None:
-    while True:
-        try:
-            await (await trio.open_tcp_stream(host, port)).aclose()
-        except OSError:
-            await trio.sleep(_POLL)
-        else:
-            return

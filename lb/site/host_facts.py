@@ -22,8 +22,8 @@ from lb.haproxy.config.includes import FileSet
 from lb.haproxy.config.ipv6 import ipv6_ports, why_no_ipv6
 from lb.haproxy.config.pages import find_page, read_page
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
-from lb.haproxy.config.parser import sections
 from lb.haproxy.config.proxy import CheckRequest
+from lb.haproxy.config.user_config import sections_of
 from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.process.inspection import (
     environment,
@@ -70,9 +70,7 @@ def make_renderer(
         reads_log=config.start_haproxy or IS_IN_IMAGE,
         # A custom validation command may run HAProxy elsewhere, where the script has another path.
         has_lua=not config.validate_command and has_lua(config.haproxy_binary),
-        other_sections=tuple(
-            each for file in files.others for each in sections(file.content, str(file.path))
-        ),
+        other_sections=tuple(sections_of(files.others)),
     )
     return Renderer(render, template, host), tuple(warnings)
 

@@ -48,7 +48,7 @@ class UserConfig:
 
     def __init__(self, base: bytes, files: FileSet = FileSet()) -> None:  # noqa: B008 - frozen
         self.sections = sections(base)
-        self.all_sections = (*_sections_of(files.above), *self.sections, *_sections_of(files.below))
+        self.all_sections = (*sections_of(files.above), *self.sections, *sections_of(files.below))
         self._proxies = {proxy.section.header: proxy for proxy in proxies_of(self.all_sections)}
         self.is_known = files.is_known
         self._depths = dict(_depths(self.sections))
@@ -156,7 +156,8 @@ def is_socket(line: Line, path: str, variables: Variables | None = None) -> bool
     return path in [_SOCKET_PREFIX.sub("", address) for address in addresses(line.words[2], variables)]
 
 
-def _sections_of(files: tuple[IncludedFile, ...]) -> Iterator[Section]:
+def sections_of(files: tuple[IncludedFile, ...]) -> Iterator[Section]:
+    """Yield the sections of all `files`, in order."""
     for file in files:
         yield from sections(file.content, str(file.path))
 
