@@ -7,7 +7,7 @@ Settings take effect in two steps, because HAProxy may still reject them:
 2. `CertificateService.use` makes that value the current one.
 
 `CertificateService.watch` then publishes a new value whenever a file changes, or the other load balancers
-are ready for a redirect. `CertificateService.order` stores each ordered certificate in a file, so that it
+are ready for a redirect. `CertificateService.ordering` stores each ordered certificate in a file, so that it
 reaches HAProxy in the same way. The rules are in `decisions`.
 """
 

@@ -4,6 +4,8 @@ A server may then stay drained only if its release is bad or unknown. A release 
 was killed or interrupted.
 """
 
+from msgspec import field
+
 from gossip.deploy.outcome import Result
 from gossip.serf.members import MemberStatus
 from gossip.sim.host import Host, PauseMode
@@ -19,7 +21,7 @@ MAX_RECOVERY_TIME = 5.0
 class RecoveryCheck(SiteCheck):
     """Checks the invariant from the first deploy on."""
 
-    _unused_since: dict[tuple[str, str], float] = {}  # by load balancer and healthy host
+    _unused_since: dict[tuple[str, str], float] = field(default_factory=dict)  # by balancer and healthy host
 
     def note_tick(self) -> None:
         """Check all load balancers."""

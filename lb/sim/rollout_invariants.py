@@ -5,6 +5,8 @@ The load balancers enforce these limits. They give each deploy a *turn* to run i
 A deploy does not count if it was killed, has no contact with the load balancer, or repairs a broken host.
 """
 
+from msgspec import field
+
 from gossip.drain.holds import RELEASE_SEPARATOR
 from gossip.serf.members import MemberStatus
 from gossip.sim.cluster import TICK
@@ -22,7 +24,7 @@ CONTAINED = "a release that fails its deploy reaches at most max_unavailable hos
 class RolloutCheck(SiteCheck):
     """Checks the invariants that concern all deploys together."""
 
-    _lost: set[tuple[str, SimulatedDeploy]] = set()  # (load balancer, a deploy that it has lost)
+    _lost: set[tuple[str, SimulatedDeploy]] = field(default_factory=set)  # (balancer, a deploy it has lost)
 
     def note_tick(self) -> None:
         """Note the deploys that no longer have a turn, because a load balancer has lost their agents."""

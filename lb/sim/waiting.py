@@ -1,6 +1,7 @@
 """A model of ``wait_for_server``: holds the requests of a simulated HAProxy while a backend has no server."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from math import inf
 from typing import Generic, Protocol, TypeVar
@@ -26,6 +27,7 @@ class Request(Protocol):
 RequestT = TypeVar("RequestT", bound=Request)
 
 
+@dataclass(eq=False)
 class WaitingRoom(Generic[RequestT]):
     """Holds each request for up to `limit` seconds. The requests belong to no worker, so a reload keeps them.
 
@@ -33,24 +35,16 @@ class WaitingRoom(Generic[RequestT]):
     `counts_from_outage`, as by default, no request waits beyond the first `limit` seconds of an outage.
     """
 
-    def __init__(
-        self,
-        schedule: Schedule,
-        limit: float,
-        is_serving: Callable[[str], bool],
-        in_flight: Callable[[str], int],
-        on_end: Callable[[RequestT, bool], None],
-        *,
-        counts_from_outage: bool,
-    ) -> None:
-        self.limit = limit
+    _schedule: Schedule
+    limit: float
+    _is_serving: Callable[[str], bool]
+    _in_flight: Callable[[str], int]
+    _on_end: Callable[[RequestT, bool], None]
+    counts_from_outage: bool
+
+    def __post_init__(self) -> None:
         self.requests: dict[int, RequestT] = {}
-        self._schedule = schedule
-        self._is_serving = is_serving
-        self._in_flight = in_flight
-        self._on_end = on_end
         self._next_release: dict[str, float] = {}  # by backend
-        self._counts_from_outage = counts_from_outage
         self._served_at: dict[str, float] = {}  # by backend
 
     def note_serving(self, backend: str) -> None:
@@ -62,7 +56,7 @@ class WaitingRoom(Generic[RequestT]):
         return self._schedule.now < self._deadline(backend)
 
     def _deadline(self, backend: str) -> float:
-        began = self._served_at.get(backend, -inf) if self._counts_from_outage else self._schedule.now
+        began = self._served_at.get(backend, -inf) if self.counts_from_outage else self._schedule.now
         return began + self.limit
 
     def hold(self, request: RequestT) -> None:

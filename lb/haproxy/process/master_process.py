@@ -19,6 +19,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import trio
+from msgspec import Struct
 
 from gossip.system.original_environment import without_secrets
 from lb.haproxy.api.command_socket import HAProxyError
@@ -69,18 +70,14 @@ def _build_information(binary: str) -> bytes:
         return b""
 
 
-class Process:
+class Process(Struct, eq=False):
     """A running master. `is_ours` is true if this or a previous run of gossip-lb started it."""
 
-    __slots__ = ("_log", "_pending", "_pidfd", "is_ours", "pid")
-
-    def __init__(self, pid: int, pidfd: int, log: int | None, *, is_ours: bool) -> None:
-        """Take ownership of `pidfd` and of `log`, which is the read end of the log pipe."""
-        self.pid = pid
-        self.is_ours = is_ours
-        self._pidfd = pidfd
-        self._log = log
-        self._pending = bytearray()  # an incomplete line of the log
+    pid: int
+    _pidfd: int  # `close` closes this descriptor and the next
+    _log: int | None  # the read end of the log pipe
+    is_ours: bool
+    _pending: bytearray = bytearray()  # an incomplete line of the log
 
     @property
     def has_log(self) -> bool:
