@@ -7,7 +7,7 @@ Settings take effect in two steps, because HAProxy may still reject them:
 2. `CertificateService.use` makes that value the current one.
 
 `CertificateService.watch` then publishes a new value whenever a file changes, or the other load balancers
-are ready for a redirect. `CertificateService.ordering` stores each ordered certificate in a file, so that it
+are ready for a redirect. `CertificateService.order` stores each ordered certificate in a file, so that it
 reaches HAProxy in the same way. The rules are in `decisions`.
 """
 
@@ -39,6 +39,8 @@ from lb.certificates.thumbprints import Account, account_paths, choose_account
 from lb.certificates.watch import POLL_INTERVAL, watch_files
 from lb.certificates.worker import Worker
 from lb.system.file_watch import WatchedFiles, stamps_of
+
+__all__ = ["CertificateService", "Worker"]
 
 log = logging.getLogger("lb")
 
@@ -73,7 +75,7 @@ class CertificateService:
         self._listed: tuple[str, tuple[Certificate, ...]] = "", ()  # the name and content of one crt-list
         self._redirected = redirected or Redirects()
         has_map = any(CHALLENGE_MAP_NAME.encode() in read_config(path) for path in configs)
-        self.ordering = Ordering(directory, was_on=has_map)
+        self._ordering = Ordering(directory, was_on=has_map)
         self._questions: Questions | None = None
         self._scan: Scan | None = None  # the last scan with the current settings
         self._is_outdated = trio.Event()  # `published` may need an update
@@ -108,13 +110,21 @@ class CertificateService:
         """
         if self.published is None:
             return None
-        failures = self.ordering.failures()
+        failures = self._ordering.failures()
         return replace(self.published.found, certificates=self._listed_in(config), failed_orders=failures)
 
     def find_renewal(self, running: bytes, desired: bytes, is_certain: bool) -> list[Replacement] | None:
         """Apply `find_replacements` to the crt-lists of two HAProxy configurations. This method blocks."""
         old, new = (self._lists.read(list_named_by(config)) for config in (running, desired))
         return find_replacements(old, new, self._store.copies.load, is_certain=is_certain)
+
+    def retry_orders(self) -> None:
+        """Repeat the failed orders as soon as the authority's limits allow, because of a possible repair."""
+        self._ordering.retry()
+
+    async def order(self, agent: Agent, worker: Worker) -> None:
+        """Order and renew certificates while the settings ask for that, until cancelled."""
+        await self._ordering.run(agent, worker)
 
     async def answer(self, agent: Agent, worker: Worker) -> None:
         """Answer the other load balancers until cancelled, also without HTTPS. Start this with the agent."""
@@ -124,7 +134,7 @@ class CertificateService:
                 if certificate.is_trusted_at(time.time()):
                     yield from certificate.names
 
-        await answer_peers(agent, trusted_names, self.ordering.retry)
+        await answer_peers(agent, trusted_names, self.retry_orders)
 
     async def watch(self, on_change: Callable[[], None], agent: Agent | None = None) -> None:
         """Keep `published` up to date until cancelled, and call `on_change` after each change.
@@ -143,10 +153,10 @@ class CertificateService:
         self.published = value
         if value is None:
             self._redirected = Redirects()
-            self.ordering.want(None, ())
+            self._ordering.want(None, ())
         else:
             self._served, self._redirected = value.found.certificates, value.redirects
-            self.ordering.want(value.settings.acme, value.found.automatic_hosts)
+            self._ordering.want(value.settings.acme, value.found.automatic_hosts)
 
     def _complete(self, scan: Scan, account: Account) -> Published:
         """Write the other files that HAProxy needs, and return the value. This method blocks."""

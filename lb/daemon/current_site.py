@@ -132,7 +132,7 @@ class CurrentSite:
             accept()
             await self._add_backends(site)
             await self._install_loaded(site, _RELOADED)
-            self._certificates.ordering.retry()  # the operator may have repaired the cause
+            self._certificates.retry_orders()
         changed = changed_keys(before, settings)
         log.info("load balancer configuration reloaded", extra={"changed": ",".join(changed)})
         if needs_restart:

@@ -47,7 +47,7 @@ def challenges_of(scene: Balanced) -> SharedChallenges:
 
 def is_listening(scene: Balanced) -> bool:
     """Return whether the load balancer handles the challenge queries that arrive from now on."""
-    return scene.balancer._core.certificates.ordering._orders is not None
+    return scene.balancer._core.certificates._ordering._orders is not None
 
 
 async def answered(site: HAProxySite) -> list[str]:
