@@ -110,9 +110,8 @@ class ErrorRates:
         for subject, increase in self._received(previous, view):
             if increase != NO_RESPONSES:
                 self._add(subject, increase, since, view.taken_at)
-        for subject in (
-            self._totals.keys() - view.servers.keys() - {*view.backends, *map(ServersOf, view.backends)}
-        ):
+        backends = {*view.backends, *map(ServersOf, view.backends)}
+        for subject in self._totals.keys() - view.servers.keys() - backends:
             del self._totals[subject], self._buckets[subject]
             self._sent_5xx_at.pop(subject, None)
         for name in self._open.keys() - view.servers.keys():

@@ -245,14 +245,25 @@ class Plan(Struct, frozen=True, dict=True):
         """All servers, sorted by backend and name."""
         return tuple(chain.from_iterable(backend.servers for backend in self.backends))
 
-    def server(self, key: ServerKey) -> Server | None:
-        """Return the server with `key`, or None if the plan does not have it."""
-        backend = self._by_name.get(key[1])
-        return None if backend is None else backend._by_key.get(key)
+    @cached_property
+    def server_by_name(self) -> Mapping[ServerName, Server]:
+        """All servers by `Server.full_name`, in the order of `servers`."""
+        return {server.full_name: server for server in self.servers}
 
     @cached_property
-    def _by_name(self) -> Mapping[str, Backend]:
+    def backend_by_name(self) -> Mapping[str, Backend]:
+        """All backends by name, in the order of `backends`."""
         return {backend.name: backend for backend in self.backends}
+
+    def server(self, key: ServerKey) -> Server | None:
+        """Return the server with `key`, or None if the plan does not have it."""
+        backend = self.backend_by_name.get(key[1])
+        return None if backend is None else backend._by_key.get(key)
+
+    def unplanned(self, names: Iterable[ServerName]) -> list[ServerName]:
+        """Return those `names` that the plan lacks although it has their backends, as after a rollback."""
+        planned, backends = self.server_by_name, self.backend_by_name
+        return [name for name in names if name not in planned and name.backend in backends]
 
     def select(self, keys: Iterable[ServerKey]) -> frozenset[Server]:
         """Return the servers that have one of `keys`."""

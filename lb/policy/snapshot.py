@@ -40,7 +40,8 @@ class PolicySnapshot(Struct, frozen=True, kw_only=True):
 
     def has_fault(self, server: ServerKey) -> bool:
         """Return whether `server` is known to fail requests, whatever its health check reports."""
-        return any(each.cause.urgency is Urgency.FAULT for each in self.exclusions(server))
+        exclusions = self.exclusions(server)
+        return bool(exclusions) and exclusions[0].cause.urgency is Urgency.FAULT
 
     def has_other_cause(self, server: ServerKey, cause: Cause) -> bool:
         """Return whether a cause other than `cause` applies to `server`."""

@@ -67,8 +67,7 @@ def parse_port(text: str) -> int | None:
 
 def parse_weight(text: str) -> int | None:
     """Parse `text` as a plain decimal weight in 0..256. Return None if it is anything else."""
-    weight = _parse_number(text)
-    return weight if weight is not None and weight <= MAX_WEIGHT else None
+    return int(text) if _NUMBER.fullmatch(text) and int(text) <= MAX_WEIGHT else None
 
 
 def parse_networks(texts: tuple[str, ...]) -> tuple[Network, ...]:
@@ -131,10 +130,6 @@ def _rejection_reason(
     if ip.is_unspecified or ip.is_multicast or ip.is_link_local or ip.is_reserved:
         return "address is not a host's"
     return "" if any(ip in network for network in networks) else "address is not in an allowed network"
-
-
-def _parse_number(text: str) -> int | None:
-    return int(text) if _NUMBER.fullmatch(text) else None
 
 
 def _hash(name: str) -> bytes:

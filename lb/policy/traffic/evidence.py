@@ -55,11 +55,8 @@ def find_evidence(backend: BackendRecord, now: float) -> dict[ServerRecord, Faul
     for record in backend.troubled:
         history = record.history
         if history.silence and record in silent:
-            change, tally, waiting = (
-                Trigger.SERVES_NOTHING,
-                history.silence,
-                Attempts(record.waiting, record.waiting),
-            )
+            change, tally = Trigger.SERVES_NOTHING, history.silence
+            waiting = Attempts(record.waiting, record.waiting)
         elif history.failures:
             change, tally, waiting = Trigger.FAILS, history.failures, Attempts(record.waiting)
         else:

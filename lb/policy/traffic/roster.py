@@ -84,7 +84,7 @@ class ServerRecords:
 
     def _match(self, views: Servers, decisions: PolicySnapshot, now: float) -> Iterator[Event]:
         """Give each server in `views` a record. A deploy can replace a server between two polls."""
-        planned = {server.full_name: server for server in decisions.plan.servers}
+        planned = decisions.plan.server_by_name
         served = {name: backend.served for name, backend in self.backends.items()}
         self.backends = {
             name: BackendRecord(name, each, served=served.get(name, 0)) for name, each in self._rules.items()

@@ -42,9 +42,8 @@ class VanishedServers:
 
     def __init__(self) -> None:
         self.awaits_connects = False
-        self._plan: Plan | None = None
         self._planned: Mapping[ServerName, Server] = {}
-        self._known: Mapping[ServerName, Server] = {}  # also the removed servers that HAProxy still has
+        self._known: dict[ServerName, Server] = {}  # also the removed servers that HAProxy still has
         self._paused: set[Server] = set()
         self._confirmed: set[Server] = set()  # a probe has confirmed their rare health checks
         self._views: Servers = {}
@@ -57,10 +56,10 @@ class VanishedServers:
     ) -> list[Server]:
         """Return the servers that have connections, and whose host may have vanished."""
         self._views, self._rules = views, rules
-        if plan is not self._plan:
-            self._plan = plan
-            self._planned = {each.full_name: each for each in plan.servers}
-            self._known = {name: each for name, each in self._known.items() if name in views} | self._planned
+        if plan.server_by_name is not self._planned:
+            self._planned = plan.server_by_name
+            self._known = {name: each for name, each in self._known.items() if name in views}
+            self._known |= self._planned
         self._paused = {each for each in self._paused if membership.is_lost(each.member)}
         self._confirmed = {each for each in self._confirmed if membership.is_lost(each.member)}
         backends = {name for name, each in rules.items() if each.may_close_streams}

@@ -21,6 +21,7 @@ from lb.policy.plan import (
     service_addresses,
 )
 from lb.policy.validation import MAX_SERVER_ID, is_safe_name, replaced_name, server_id
+from lb.policy.view import ServerName
 
 CONFIG = PlanConfig(weight_tag="weight", backend_tag="app", backends=("web", "api"))
 COLLIDING_IDS = ("web-52787", "web-57254")  # both hash to 93398569
@@ -432,3 +433,8 @@ def test_closed_backend_accepts_only_its_static_and_present_servers():
         Registration
     }
     assert read("10.0.0.3") == Rejection("m", "the transport is unknown", "web")
+
+
+def test_server_is_unplanned_only_in_a_backend_of_the_plan():
+    names = [ServerName("web", "a"), ServerName("web", "b"), ServerName("other", "b")]
+    assert plan_of("a").plan.unplanned(names) == [ServerName("web", "b")]
