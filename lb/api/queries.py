@@ -3,6 +3,7 @@
 import re
 from dataclasses import dataclass
 from difflib import unified_diff
+from functools import lru_cache
 from http import HTTPStatus
 
 import trio
@@ -32,6 +33,7 @@ OK, HELD, BROKEN = "ok", "held", "broken"
 
 _DIGEST = re.compile(rb"^([ \t]*setenv \w+|# digest|# backends) [0-9a-f]{64}$", re.MULTILINE)
 _PASSWORD = re.compile(r"\b(acl lb\.password|stats\s+auth|user\s.*?password)\s.*")
+_cached_digest = lru_cache(maxsize=2)(file_digest)  # the file and the desired file rarely change
 
 
 @dataclass(frozen=True)
@@ -71,9 +73,8 @@ class QueryHandlers:
 
     async def _digests(self) -> Digests:
         content, desired = await self._read_file(), self.applier.desired
-        file = plan = file_digest(content) if content else ""
-        if desired is None or desired.content != content:
-            plan = file_digest(desired.content) if desired else ""
+        file = _cached_digest(content) if content else ""
+        plan = _cached_digest(desired.content) if desired else ""
         worker = await self._running(desired.config.digest_variable if desired else DIGEST_VARIABLE)
         return Digests(file, worker, plan)
 

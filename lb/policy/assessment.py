@@ -27,7 +27,6 @@ class Assessment(Struct, frozen=True, gc=False):
     seconds: float = WINDOW  # the time that `recent` covers
     is_time_upper_bound: bool = False  # the real response time may be lower
     waiting: int = 0  # see `ErrorRates.waiting`
-    has_sent_5xx: bool = False
     is_failing: bool = False  # it is clearly worse than the other servers, or mostly fails
 
 
@@ -39,6 +38,9 @@ class BackendAssessment(Struct, frozen=True):
 
     servers: Assessments = {}
     recent: Responses = NO_RESPONSES
+
+
+_NO_SERVERS = BackendAssessment()
 
 
 class AssessedPoll:
@@ -54,7 +56,7 @@ class AssessedPoll:
 
     def backend(self, name: str) -> BackendAssessment:
         """Return the servers that the poll has in the backend `name`."""
-        return self._backends.get(name) or BackendAssessment()
+        return self._backends.get(name, _NO_SERVERS)
 
     def server(self, name: ServerName) -> Assessment | None:
         """Return the assessment of a server, or None if the poll lacks that server."""
@@ -78,9 +80,7 @@ def _assess(name: ServerName, view: ServerView, rates: ErrorRates, now: float, w
     elif recent.timed or recent.seconds:
         recent = replace(recent, timed=0.0, seconds=0.0)
     is_upper_bound = time is not None and time.is_upper_bound
-    return Assessment(
-        view, recent, seconds, is_upper_bound, rates.waiting(name), rates.has_sent_5xx(name, now)
-    )
+    return Assessment(view, recent, seconds, is_upper_bound, rates.waiting(name))
 
 
 def _compare(servers: Assessments) -> BackendAssessment:

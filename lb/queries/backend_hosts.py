@@ -25,7 +25,7 @@ from gossip.drain.comparison import NO_ATTEMPTS, Attempts, is_clearly_worse
 from gossip.drain.holds import Hold, Kind, Phase
 from gossip.drain.thresholds import MIN_ERRORS, OLD_ERRORS_CONFIDENCE, STOP_CONFIDENCE
 from gossip.drain.turns import Condition
-from lb.policy.assessment import AssessedPoll, Assessments
+from lb.policy.assessment import AssessedPoll, Assessments, BackendAssessment
 from lb.policy.error_rate import ErrorRates
 from lb.policy.members import MemberState
 from lb.policy.plan import PlanConfig, Server
@@ -98,32 +98,6 @@ class _OtherReleases(NamedTuple):
     oldest_healthy: float  # when the oldest release that is still healthy was first seen
 
 
-class _ReleaseTotals:
-    """Adds up the undisturbed hosts once. Each host may run another release."""
-
-    def __init__(self, hosts: Iterable[Host]) -> None:
-        undisturbed = [host for host in hosts if host.is_undisturbed]
-        self._count = len(undisturbed)
-        self._out = _count_out(undisturbed)
-        self._attempts = _attempts_in_rotation(undisturbed)
-        self._by_release: dict[str, list[Host]] = defaultdict(list)
-        for host in undisturbed:
-            self._by_release[host.release].append(host)
-        healthy = (host for host in undisturbed if host.condition is Condition.HEALTHY)
-        self._healthy = sorted(healthy, key=_first_seen)
-
-    def without(self, release: str) -> _OtherReleases:
-        """Return the totals of the other releases, in a time proportional to the hosts of `release`."""
-        own = self._by_release[release]
-        count = self._count - len(own)
-        healthy = (host for host in self._healthy if host.release != release)
-        return _OtherReleases(
-            attempts=self._attempts - _attempts_in_rotation(own),
-            are_all_out=count > 0 and self._out - _count_out(own) == count,
-            oldest_healthy=next(map(_first_seen, healthy), math.inf),
-        )
-
-
 class BackendHosts:
     """The hosts of a backend by name, and how many of them may be out of rotation."""
 
@@ -131,7 +105,12 @@ class BackendHosts:
         self.name = name
         self.hosts = hosts
         self.limit = limit
-        self._totals = _ReleaseTotals(hosts.values())
+        # Each host may run another release, so the undisturbed hosts are added up only once.
+        self._undisturbed = [host for host in hosts.values() if host.is_undisturbed]
+        self._out = _count_out(self._undisturbed)
+        self._attempts = _attempts_in_rotation(self._undisturbed)
+        healthy = (host for host in self._undisturbed if host.condition is Condition.HEALTHY)
+        self._healthy = sorted(healthy, key=_first_seen)
         self._by_release: dict[str, list[Host]] = {}  # the hosts that run it, or on which it has failed
         for host in hosts.values():
             for release in {host.release, *(hold.release for hold in host.failed_holds)} - {""}:
@@ -144,7 +123,14 @@ class BackendHosts:
     def taken_out_by(self, release: str) -> list[Host]:
         """Return the hosts that `release` has taken out. A release without a name takes out none."""
         hosts = self._by_release.get(release, ())
-        others = self._totals.without(release)
+        own = [host for host in hosts if host.release == release and host.is_undisturbed]
+        count = len(self._undisturbed) - len(own)
+        healthy = (host for host in self._healthy if host.release != release)
+        others = _OtherReleases(
+            attempts=self._attempts - _attempts_in_rotation(own),
+            are_all_out=count > 0 and self._out - _count_out(own) == count,
+            oldest_healthy=next(map(_first_seen, healthy), math.inf),
+        )
         return [host for host in hosts if _is_taken_out(host, release, others)]
 
     def fault_of(self, host: Host) -> OldFault:
@@ -164,7 +150,7 @@ class BackendHosts:
 
     def with_other_release(self, release: str) -> list[Host]:
         """Return the hosts with which `release` can be compared."""
-        return [host for host in self.hosts.values() if host.release != release and host.is_undisturbed]
+        return [host for host in self._undisturbed if host.release != release]
 
 
 @dataclass(eq=False)
@@ -194,9 +180,9 @@ class Snapshot:
             )
         return self._backends[name]
 
-    def stopped_releases(self, name: str) -> list[StoppedRelease]:
-        """Return the releases that have used up the limit of the backend `name`."""
-        if self._is_untroubled(name):  # the usual case, for speed
+    def stopped_releases(self, name: str, poll: AssessedPoll) -> list[StoppedRelease]:
+        """Return the releases that have used up the limit of the backend `name`. `poll` has `servers`."""
+        if self._is_untroubled(name, poll.backend(name)):  # the usual case, for speed
             return []
         backend = self.backend(name)
         return [
@@ -205,16 +191,15 @@ class Snapshot:
             if len(hosts := backend.taken_out_by(release)) >= backend.limit
         ]
 
-    def _is_untroubled(self, backend: str) -> bool:
+    def _is_untroubled(self, backend: str, assessed: BackendAssessment) -> bool:
         """Return whether `backend` lacks every fault for which a release can take out a host."""
-        planned, views, failed = self._planned[backend], self.servers or {}, 0
+        planned = self._planned[backend]
         if any(holds or not planned.get(member) for member, holds in self._holds[backend].items()):
             return False
-        for server in chain.from_iterable(planned.values()):
-            if views.get(server.full_name, _UNREAD).is_down or self.decisions.has_fault(server.key):
-                return False
-            failed += self.error_rates.recent(server.full_name, self.now).attempts.failed
-        return failed < STOP_CONFIDENCE.min_failed
+        if any(self.decisions.has_fault(server.key) for server in chain.from_iterable(planned.values())):
+            return False
+        has_down_server = any(each.view.is_down for each in assessed.servers.values())
+        return not has_down_server and assessed.recent.attempts.failed < STOP_CONFIDENCE.min_failed
 
     def unproven_backends(self) -> set[str]:
         """Return the backends for which `record_releases` has work. At rest, there are none."""

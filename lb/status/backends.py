@@ -3,6 +3,7 @@
 import math
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence, Set
+from functools import cached_property
 
 from msgspec import Struct
 
@@ -29,7 +30,7 @@ ERROR_TAIL = WINDOW + 3.0
 SHARED_CAUSE = "all servers fail alike, so the cause is probably shared"
 
 
-class BackendHealth(Struct, frozen=True):
+class BackendHealth(Struct, frozen=True, dict=True):
     """One backend, with all servers that HAProxy has in it, including those that the operator has configured.
 
     Each server is `healthy`, `drained` or `down`. An unused backup server and a server with weight 0 are
@@ -91,7 +92,7 @@ class BackendHealth(Struct, frozen=True):
         """Whether requests queue on most servers, or would if a failing server were ejected."""
         return self.excess_delay > 0 or Kept.OVERLOAD in self.kept.values()
 
-    @property
+    @cached_property
     def line(self) -> HealthLine:
         """The backend's severity, and a text such as "api: 0 of 2 servers healthy". The first rule wins."""
         count = count_text(self.healthy, self.servers, self.drained)
@@ -209,7 +210,7 @@ class BackendJudge:
             is_in_maintenance=name in in_maintenance,
             has_only_redirects=bool(passed) and all(check.is_redirect for check in passed),
             from_servers=backend.recent,
-            sending_5xx=_names(key for key in failing or servers if servers[key].has_sent_5xx),
+            sending_5xx=_names(key for key in failing or servers if self._rates.has_sent_5xx(key, poll.now)),
             has_sent_5xx=self._rates.has_sent_5xx(name, poll.now),
             requests=sum(each.view.requests for each in servers.values()),
             waiting=sum(each.waiting for each in servers.values()),

@@ -2,32 +2,30 @@
 
 import re
 from collections.abc import Iterable, Iterator
+from functools import partial
 
-from gossip.drain.health_query import HealthLine, Severity
+from gossip.drain.health_query import Severity
 from gossip.serving.exposition import Family, single
 from gossip.system.wall_clock import duration
 from gossip.text.phrases import counted
 from lb.certificates.published import Certificate, CertificateSet, FailedOrder, format_time
-from lb.status.model import CertificateReport, Expiry
+from lb.status.model import CertificateReport, Expiry, FindingRow, ProblemKind
 
 DAY = 86_400
 EXPIRY_WARNING = 14 * DAY
 """Seconds before its expiry from which a certificate is a warning. ACME clients renew well before that."""
 
 
-def certificate_warnings(report: CertificateReport) -> list[HealthLine]:
-    """Return what the headline should say about the certificates."""
-    lines = [
-        HealthLine(each.severity, f"certificate for {_first_name(each.names)} {each.text}")
-        for each in report.certificates
-        if each.severity is not Severity.OK
-    ]
+def certificate_warnings(report: CertificateReport) -> Iterator[FindingRow]:
+    """Yield what the headline should say about the certificates."""
+    finding = partial(FindingRow, ProblemKind.CERTIFICATE, "", severity=Severity.WARNING)
+    for each in report.certificates:
+        if each.severity is not Severity.OK:
+            yield finding(f"certificate for {_first_name(each.names)} {each.text}", severity=each.severity)
     if report.uncovered_hosts:
-        hosts = counted(len(report.uncovered_hosts), "host")
-        lines.append(HealthLine(Severity.WARNING, f"{hosts} without a certificate"))
+        yield finding(f"{counted(len(report.uncovered_hosts), 'host')} without a certificate")
     if report.problems:
-        lines.append(HealthLine(Severity.WARNING, counted(len(report.problems), "certificate problem")))
-    return lines
+        yield finding(counted(len(report.problems), "certificate problem"))
 
 
 def certificate_report(found: CertificateSet, routes: Iterable[str], now: float) -> CertificateReport:

@@ -123,13 +123,6 @@ def headline(backends: Sequence[BackendHealth], findings: Sequence[FindingRow]) 
     return HealthLine(parts[0].severity, "; ".join(texts))
 
 
-def with_details(findings: Iterable[FindingRow], highlight: str) -> tuple[FindingRow, ...]:
-    """Fill in the `detail` of each finding. The first line has the `highlight`, which may be a finding."""
-    return tuple(
-        replace(each, detail=each.remedy if each.text == highlight else each.note) for each in findings
-    )
-
-
 def notes(findings: Iterable[FindingRow]) -> tuple[NoteRow, ...]:
     """Return the likely causes among `findings`. Those that concern the whole site come first."""
     rows = [

@@ -6,7 +6,7 @@ reports those.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 
 import trio
@@ -77,9 +77,10 @@ class Outcomes:
             rows = await self._settled_servers(backends)
         except HAProxyError as error:
             return CommandOutcome(unknown=f"cannot read HAProxy's statistics: {error}; {SEE_STATUS}")
-        planned = self._planned()
+        plan = self._controller.decisions.plan
+        planned = plan.server_by_name
         names = [name for name, server in planned.items() if server.member == member]
-        names += [name for name in self._unplanned(rows) if name.server.partition(":")[0] == member]
+        names += [name for name in plan.unplanned(rows) if name.server.partition(":")[0] == member]
         if not names:
             return CommandOutcome(no_server=self._why_no_server(member))
         is_drained = member in self._controller.decisions.drained_members
@@ -107,7 +108,7 @@ class Outcomes:
 
         Servers of weight 0 and unused backup servers are left out: they are idle by design.
         """
-        backends = {backend.name for backend in self._controller.decisions.plan.backends}
+        backends = self._controller.decisions.plan.backend_by_name
         rows: Servers = {}
         with suppress(HAProxyError):  # the overview has the error
             rows = await self._settled_servers(lambda: backends)
@@ -177,14 +178,8 @@ class Outcomes:
         kept = {server.backend for server in usable if server.member in drained}
         return kept & {server.backend for server in usable if server.member not in drained}
 
-    def _planned(self) -> dict[ServerName, Server]:
-        return {each.full_name: each for each in self._controller.decisions.plan.servers}
-
-    def _unplanned(self, names: Iterable[ServerName]) -> list[ServerName]:
-        """Return the servers in managed backends that the plan lacks, as after a rollback."""
-        planned = self._planned()
-        backends = {backend.name for backend in self._controller.decisions.plan.backends}
-        return [name for name in names if name.backend in backends and name not in planned]
+    def _planned(self) -> Mapping[ServerName, Server]:
+        return self._controller.decisions.plan.server_by_name
 
     def _why_no_server(self, member: str) -> str:
         decisions = self._controller.decisions

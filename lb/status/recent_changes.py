@@ -4,7 +4,9 @@ from collections import Counter, deque
 
 from msgspec import Struct
 
+from gossip.system.wall_clock import WallClock, duration
 from lb.policy.decision import ChangeDetails, PlanStep
+from lb.status.model import ChangeRow
 
 MAX_CHANGES = 50
 """Changes that are remembered. The oldest change is dropped first."""
@@ -17,6 +19,20 @@ class PastChange(Struct, frozen=True, gc=False):
     server: str
     what: str
     details: ChangeDetails
+
+    def row(self, clock: WallClock) -> ChangeRow:
+        """Return the change as the status shows it."""
+        change = self.details.change
+        return ChangeRow(
+            at=clock.moment(self.at),
+            server=self.server,
+            member=change.member,
+            what=self.what,
+            reason=str(change.reason),
+            successor=change.successor,
+            said_by=self.details.said_by,
+            after=duration(self.details.seconds),
+        )
 
 
 class ChangeHistory:
@@ -35,7 +51,7 @@ class ChangeHistory:
             if (server := after or before) is None:
                 continue
             what = "removed" if after is None else "added" if before is None else "changed"
-            self.latest.appendleft(PastChange(now, f"{server.backend}/{server.name}", what, details))
+            self.latest.appendleft(PastChange(now, str(server.full_name), what, details))
             self.counts[details.change.reason] += 1
         if step.decision.changes:
             self.settled_in += step.decision.settled_in

@@ -1,8 +1,7 @@
 """Counts the hosts of each release in a backend, and words the releases and the failed deploys. No I/O."""
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Collection, Iterator, Sequence
 
 from gossip.drain.health_query import Severity
 from gossip.drain.holds import Phase
@@ -12,36 +11,34 @@ from lb.policy.members import MemberState
 from lb.policy.snapshot import PolicySnapshot
 from lb.queries.backend_hosts import StoppedRelease
 from lb.status.backends import MAX_NAMES, named
-from lb.status.model import FindingRow, ProblemKind
+from lb.status.model import FindingRow, ProblemKind, ReleasesRow
 
 
-class BackendReleases(NamedTuple):
-    """The number of hosts that run each named release, most hosts first, and the number of all `hosts`."""
-
-    backend: str
-    counts: Mapping[str, int]
-    hosts: int
-
-    @property
-    def text(self) -> str:
-        """A text such as "shop: v42 on 4 of 6 hosts, v41 on 1, no release name on 1"."""
-        (release, count), *others = list(self.counts.items())[:MAX_NAMES]
-        parts = [f"{release} on {count} of {counted(self.hosts, 'host')}"]
-        parts += [f"{name} on {number}" for name, number in others]
-        if more := sum(list(self.counts.values())[MAX_NAMES:]):
-            parts.append(f"other releases on {more}")
-        if unnamed := self.hosts - sum(self.counts.values()):
-            parts.append(f"no release name on {unnamed}")
-        return f"{self.backend}: {', '.join(parts)}"
-
-
-def count_releases(decisions: PolicySnapshot) -> list[BackendReleases]:
+def count_releases(decisions: PolicySnapshot) -> list[ReleasesRow]:
     """Return the releases of the backends in which some host has deployed with ``--release``."""
-    found = {backend.name: Counter[str]() for backend in decisions.plan.backends}
-    for backend, name in {(server.backend, server.member) for server in decisions.plan.servers}:
-        member = decisions.members.get(name)
-        found[backend]["" if member is None else member.release_in(backend)] += 1
-    return [_without_unnamed(backend, counts) for backend, counts in found.items() if any(counts)]
+    rows = []
+    for backend in decisions.plan.backends:
+        members = map(decisions.members.get, {server.member for server in backend.servers})
+        counts = Counter("" if member is None else member.release_in(backend.name) for member in members)
+        if any(counts):
+            rows.append(releases_row(backend.name, counts))
+    return rows
+
+
+def releases_row(backend: str, hosts: Counter[str]) -> ReleasesRow:
+    """Return the row for the `hosts` of each release, most hosts first. "" stands for no release name.
+
+    The text reads like "shop: v42 on 4 of 6 hosts, v41 on 1, no release name on 1".
+    """
+    names = sorted(filter(None, hosts), key=lambda name: (-hosts[name], name))
+    parts = [f"{names[0]} on {hosts[names[0]]} of {counted(hosts.total(), 'host')}"]
+    parts += [f"{name} on {hosts[name]}" for name in names[1:MAX_NAMES]]
+    if more := sum(hosts[name] for name in names[MAX_NAMES:]):
+        parts.append(f"other releases on {more}")
+    if hosts[""]:
+        parts.append(f"no release name on {hosts['']}")
+    counts = {name: hosts[name] for name in names}
+    return ReleasesRow(backend, counts, hosts.total(), f"{backend}: {', '.join(parts)}")
 
 
 def has_deploys(decisions: PolicySnapshot) -> bool:
@@ -73,8 +70,3 @@ def deploy_findings(
         yield FindingRow(
             ProblemKind.DEPLOY, hosts[0], f"deploy failed on {named(hosts)}", "", Severity.WARNING
         )
-
-
-def _without_unnamed(backend: str, counts: Counter[str]) -> BackendReleases:
-    names = sorted(filter(None, counts), key=lambda name: (-counts[name], name))
-    return BackendReleases(backend, {name: counts[name] for name in names}, counts.total())

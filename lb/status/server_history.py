@@ -7,7 +7,9 @@ from collections import deque
 from enum import StrEnum
 from typing import NamedTuple
 
+from gossip.system.wall_clock import WallClock
 from lb.policy.view import CheckState, ServerName, Servers, ServerView
+from lb.status.model import ServerEventRow
 
 MAX_SERVER_EVENTS = 50
 """Events that are remembered. The oldest event is dropped first."""
@@ -42,6 +44,12 @@ class ServerEvent(NamedTuple):
         if self.state is not ServerState.UP:
             return f"is {self.state}"
         return "is healthy again" if self.previous is ServerState.DOWN else "is back in rotation"
+
+    def row(self, clock: WallClock) -> ServerEventRow:
+        """Return the event as the status shows it."""
+        return ServerEventRow(
+            clock.moment(self.at), str(self.server), self.state.value, self.text, self.reason
+        )
 
 
 def failure_text(server: ServerView) -> str:

@@ -3,9 +3,10 @@
 import time
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from operator import attrgetter
+from operator import itemgetter
 
 from gossip.drain.health_query import HealthLine, Severity, percent
+from gossip.serf.members import MemberStatus
 from gossip.serf.node import SerfNode
 from gossip.system.wall_clock import MILLISECONDS, WallClock, duration
 from gossip.text.phrases import counted, duration_text
@@ -33,6 +34,9 @@ _KEPT: Mapping[str, str] = {
 }
 """Why a server that would be drained or removed is not."""
 _SHOWN_AS_UP = (Traffic.BACKUP, Traffic.STANDBY, Traffic.NO_WEIGHT)
+# Python 3.11 is slow to look up an enum's members and their names.
+_ACTIVE = Traffic.ACTIVE
+_GOSSIP_STATES = {status: status.name.lower() for status in MemberStatus}
 IN_HAPROXY = "by a command or check in HAProxy"
 OPERATOR_NOTE = "drained by an operator"
 
@@ -55,24 +59,23 @@ class ServerRows:
             if note.topic is not Topic.SUSPECT:  # the key "gossip" shows a suspicion
                 self._notes[note.key].append(note)
 
-    def all_servers(self) -> list[Server]:
+    def all_servers(self) -> list[tuple[ServerName, Server]]:
         """Return the planned servers, and those that HAProxy still has from an earlier configuration."""
         plan, reserved = self._decisions.plan, self._decisions.config.reserved_names
-        backends = {backend.name for backend in plan.backends}
-        unplanned = [
-            Server(name.server, name.server, name.backend, "", 0, 0, 0)
-            for name in self._servers.keys() - {server.full_name for server in plan.servers}
-            if name.backend in backends and name.server not in reserved
-        ]
-        return sorted((*plan.servers, *unplanned), key=attrgetter("backend", "name"))
+        unplanned = {
+            name: Server(name.server, name.server, name.backend, "", 0, 0, 0)
+            for name in plan.unplanned(self._servers)
+            if name.server not in reserved
+        }
+        return sorted((*plan.server_by_name.items(), *unplanned.items()), key=itemgetter(0))
 
-    def row(self, server: Server, containers: Mapping[tuple[str, str], str]) -> ServerRow:
+    def row(self, name: ServerName, server: Server, containers: Mapping[tuple[str, str], str]) -> ServerRow:
         """Return one entry of ``servers`` in the status. `containers` is `ContainerNames.names`."""
-        member, view = self._decisions.members.get(server.member), self._servers.get(server.full_name)
-        status = "none" if member is None else member.status.name.lower()
-        changes = [] if member is None else [self._clock.moment(member.changed_at)]
-        changes += [] if view is None else [self._clock.now - duration(view.unchanged_for)]
-        recent = self._recent(server)
+        member, view = self._decisions.members.get(server.member), self._servers.get(name)
+        status = "none" if member is None else _GOSSIP_STATES[member.status]
+        member_since = 0 if member is None else self._clock.moment(member.changed_at)
+        view_since = 0 if view is None else self._clock.now - duration(view.unchanged_for)
+        recent, is_calm = self._recent(name), self._is_calm(server, view)
         return ServerRow(
             backend=server.backend,
             name=server.name,
@@ -80,22 +83,29 @@ class ServerRows:
             container=containers.get((server.member, server.host), ""),
             instance=server.instance,
             address=server.address if server.host else "",
-            release=self._release(server),
+            release="" if member is None else member.release_in(server.backend),
             gossip="suspected" if self._node.is_suspect(server.member) else status,
             haproxy=view.status if view else "",
-            traffic=view.traffic.value if view else "",
-            gets_requests=view is not None and view.traffic.gets_requests,
+            traffic=str(view.traffic) if view else "",
+            gets_requests=name in self._shares,
             sessions=view.requests if view else None,
             weight=view.weight if view else None,
-            share=self._shares.get(server.full_name, 0.0),
+            share=self._shares.get(name, 0.0),
             recent_responses=None if recent is None else recent.total,
             recent_errors=None if recent is None else recent.errors,
             error_ratio=None if recent is None else error_ratio(recent),
-            is_failing=server.full_name in self._failing,
-            since=max(changes, default=0),
-            notes=tuple(self._note_codes(server, view)),
-            detail="; ".join(self._details(server, view)),
+            is_failing=name in self._failing,
+            since=max(member_since, view_since),
+            notes=() if is_calm else tuple(self._note_codes(server, view)),
+            detail="" if is_calm else "; ".join(self._details(server, view)),
         )
+
+    def _is_calm(self, server: Server, view: ServerView | None) -> bool:
+        """Return whether `server` is planned, in full use, and has no note. This is only for speed."""
+        if view is None or view.traffic is not _ACTIVE or view.slow_start < FULL_WEIGHT or not server.host:
+            return False
+        key = server.key
+        return not (view.check.has_timed_out or key in self._notes or self._decisions.exclusions(key))
 
     def line(self, server: Server) -> HealthLine:
         """Return one statement about `server` for its own host, such as "shop: gets 25% of the requests"."""
@@ -105,20 +115,17 @@ class ServerRows:
             severity, text = Severity.OK, f"gets {self._shares[server.full_name]:.3g}% of the requests"
         else:
             severity, text = Severity.WARNING, "gets no requests"
-        if release := self._release(server):
+        member = self._decisions.members.get(server.member)
+        if member is not None and (release := member.release_in(server.backend)):
             details.append(f"release {release}")
-        attempts = (self._recent(server) or Responses()).attempts
+        attempts = (self._recent(server.full_name) or Responses()).attempts
         if server.full_name in self._failing and attempts.failed:
             severity = Severity.CRITICAL
             details.insert(0, f"{percent(attempts.failure_rate)} of its recent requests failed")
         return HealthLine(severity, "; ".join([f"{server.backend} at {server.address}: {text}", *details]))
 
-    def _release(self, server: Server) -> str:
-        member = self._decisions.members.get(server.member)
-        return "" if member is None else member.release_in(server.backend)
-
-    def _recent(self, server: Server) -> Responses | None:
-        assessment = self._poll.server(server.full_name)
+    def _recent(self, name: ServerName) -> Responses | None:
+        assessment = self._poll.server(name)
         return assessment.recent if assessment is not None and assessment.view.is_http else None
 
     def _note_codes(self, server: Server, view: ServerView | None) -> list[str]:

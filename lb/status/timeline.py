@@ -7,7 +7,7 @@ The timeline follows the poll that the daemon runs anyway.
 
 import logging
 import math
-from collections.abc import Awaitable, Callable, Iterable, Sequence, Set
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -15,14 +15,12 @@ import trio
 from msgspec import Struct
 
 from gossip.settings.duration import Seconds
-from gossip.system.wall_clock import WallClock, duration
 from lb.controller import Controller
 from lb.haproxy.api.observer import WorkerObserver
 from lb.policy.decision import PlanStep
 from lb.policy.view import Servers, WorkerView
 from lb.status.backends import ERROR_TAIL, BackendHealth
-from lb.status.model import ChangeRow, ServerEventRow
-from lb.status.recent_changes import ChangeHistory, PastChange
+from lb.status.recent_changes import ChangeHistory
 from lb.status.server_history import MAX_SERVER_EVENTS, ServerEvent, ServerHistory, ServerState
 from lb.system.offload import offload
 
@@ -122,28 +120,15 @@ class Timeline:
         on_change: Callable[[], None],
     ) -> None:
         self.changes = ChangeHistory()
+        self.servers = ServerHistory()
         self.outages = Outages()
         self._controller = controller
         self._backends = backends
         self._on_change = on_change
-        self._servers = ServerHistory()
-        self._recorded: Servers = {}  # the servers that `_servers` has last seen
+        self._recorded: Servers = {}  # the servers that `servers` has last seen
         self._next_outage_check = -math.inf
         controller.on_decision.append(self._record_decision)
         observer.listeners.append(self._observe)
-
-    def change_rows(self, clock: WallClock) -> tuple[ChangeRow, ...]:
-        """Return the servers that were recently added, changed or removed."""
-        return tuple(_change_row(change, clock) for change in self.changes.latest)
-
-    @property
-    def server_events(self) -> tuple[ServerEvent, ...]:
-        """The latest changes of the servers' states, newest first."""
-        return tuple(self._servers.events)
-
-    def event_rows(self, clock: WallClock) -> tuple[ServerEventRow, ...]:
-        """Return the recent changes of the servers' states in HAProxy."""
-        return tuple(_event_row(event, clock) for event in self._servers.events.copy())
 
     async def _observe(self, view: WorkerView) -> None:
         """Record a poll of HAProxy for the timeline and the log."""
@@ -151,8 +136,9 @@ class Timeline:
             return  # `lb.haproxy.process.outage_monitor` reports a failed poll
         now = trio.current_time()
         if view.servers is not self._recorded:
-            names = {backend.name for backend in self._controller.decisions.plan.backends}
-            events = await offload(len(view.servers), self._record, view, names, now)
+            self._recorded, managed = view.servers, self._controller.decisions.plan.backend_by_name
+            servers = {name: server for name, server in view.servers.items() if name.backend in managed}
+            events = await offload(len(servers), self.servers.observe, servers, now)
             if events:
                 self._log_events(events[:MAX_SERVER_EVENTS])
                 self._on_change()
@@ -162,29 +148,17 @@ class Timeline:
                 _log_outage(outage, now)
                 self._on_change()
 
-    def _record(self, view: WorkerView, backends: Set[str], now: float) -> list[ServerEvent]:
-        self._recorded = view.servers
-        managed = {name: server for name, server in view.servers.items() if name.backend in backends}
-        return self._servers.observe(managed, now)
-
     def _log_events(self, events: Sequence[ServerEvent]) -> None:
         """Log failed health checks and manual drains. HAProxy's own log may go elsewhere."""
-        newly_drained = set()
-        for event in events:
-            if event.state is ServerState.DOWN:
-                extra = {"event": "lb.health", "server": str(event.server), "reason": event.reason}
-                log.warning("server fails its health check", extra=extra)
-            elif event.state.is_drain and event.previous is not None and not event.previous.is_drain:
-                newly_drained.add(event.server)
-        if not newly_drained:
-            return
         decisions = self._controller.decisions
-        for server in decisions.plan.servers:
-            if server.full_name in newly_drained and not decisions.exclusions(server.key):
-                log.info(
-                    "server was drained in haproxy",
-                    extra={"event": "lb.health", "server": str(server.full_name)},
-                )
+        for event in events:
+            extra = {"event": "lb.health", "server": str(event.server)}
+            if event.state is ServerState.DOWN:
+                log.warning("server fails its health check", extra=extra | {"reason": event.reason})
+            elif event.state.is_drain and event.previous is not None and not event.previous.is_drain:
+                server = decisions.plan.server_by_name.get(event.server)
+                if server is not None and not decisions.exclusions(server.key):
+                    log.info("server was drained in haproxy", extra=extra)
 
     def _record_decision(self, step: PlanStep, now: float) -> None:
         self.changes.record(step, now)
@@ -201,27 +175,3 @@ def _log_outage(outage: OutageEvent, now: float) -> None:
         log.warning("backend has no server in rotation", extra=extra)
     else:
         log.warning("requests are failing", extra=extra)
-
-
-def _change_row(change: PastChange, clock: WallClock) -> ChangeRow:
-    details = change.details
-    return ChangeRow(
-        at=clock.moment(change.at),
-        server=change.server,
-        member=details.change.member,
-        what=change.what,
-        reason=str(details.change.reason),
-        successor=details.change.successor,
-        said_by=details.said_by,
-        after=duration(details.seconds),
-    )
-
-
-def _event_row(event: ServerEvent, clock: WallClock) -> ServerEventRow:
-    return ServerEventRow(
-        at=clock.moment(event.at),
-        server=str(event.server),
-        state=event.state.value,
-        text=event.text,
-        reason=event.reason,
-    )

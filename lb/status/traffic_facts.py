@@ -41,6 +41,8 @@ def server_traffic(name: ServerName, poll: AssessedPoll) -> TrafficRow | None:
     if server is None or not server.view.is_http:
         return None
     row = _row(server.recent, server.seconds, {}, is_time_upper_bound=server.is_time_upper_bound)
+    if not _may_differ(server.recent):  # the usual case, for speed
+        return row
     return replace(row, differences=tuple(_differences(server.recent, poll.backend(name.backend).recent)))
 
 
@@ -100,6 +102,12 @@ def _is_markedly_slower(these: Responses, those: Responses) -> bool:
 def _as_attempts(measure: Measure, responses: Responses) -> Attempts:
     """Return all `responses`, with those of the status class `measure` as the failed ones."""
     return Attempts(responses.total, min(_COUNT_OF[measure](responses), responses.total))
+
+
+def _may_differ(own: Responses) -> bool:
+    """Return whether any measure of `own` is high enough to be markedly higher than that of any peers."""
+    is_slow = own.seconds >= MARKED_SECONDS * own.timed > 0
+    return is_slow or max(own.errors, own.client_errors, own.redirects) >= DIFFERENCE_CONFIDENCE.min_failed
 
 
 def _differences(own: Responses, of_backend: Responses) -> Iterator[DifferenceRow]:

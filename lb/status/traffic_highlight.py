@@ -24,6 +24,7 @@ from lb.status.model import (
     BackendRow,
     BalancerStatus,
     DifferenceRow,
+    FindingRow,
     Measure,
     NoteKind,
     ServerRow,
@@ -46,7 +47,7 @@ class _Candidate(NamedTuple):
 
     text: str
     size: float = 0.0
-    fact: DifferenceRow | TrafficChangeRow | None = None
+    fact: DifferenceRow | TrafficChangeRow | FindingRow | None = None
 
 
 def with_highlight(
@@ -63,9 +64,14 @@ def with_highlight(
     return replace(
         status,
         highlight=chosen.text,
+        findings=tuple(_mark_finding(each, chosen) for each in status.findings),
         servers=tuple(_mark_differences(each, chosen) for each in status.servers),
         backends=tuple(_mark_changes(each, chosen) for each in status.backends),
     )
+
+
+def _mark_finding(finding: FindingRow, chosen: _Candidate) -> FindingRow:
+    return replace(finding, detail=finding.remedy) if finding is chosen.fact else finding
 
 
 def _mark_differences(server: ServerRow, chosen: _Candidate) -> ServerRow:
@@ -102,35 +108,36 @@ def _hosts(
     status: BalancerStatus, poll: AssessedPoll, hung: Container[ServerKey], now: float
 ) -> Iterator[_Candidate]:
     """Yield the faults of single hosts that change no severity, because the other hosts serve."""
-    faults = [(each.subject, each.text) for each in status.findings if each.kind == NoteKind.FLAPPING]
-    faults += _removals(status, now)
-    for server in status.servers:
-        if server.gossip == "failed":
-            faults.append((server.backend, f"the agent of {server.member} has failed"))
-        elif (server.member, server.backend, server.instance) in hung:
-            faults.append((server.backend, f"{server.member} has stopped responding in {server.backend}"))
+    flapping = (each for each in status.findings if each.kind == NoteKind.FLAPPING)
+    faults = [(each.subject, _Candidate(each.text, fact=each)) for each in flapping]
+    faults += ((backend, _Candidate(text)) for backend, text in _lost_hosts(status, hung, now))
     backends = {each.name: each for each in status.backends if each.severity is not Severity.CRITICAL}
     for name, each in backends.items():
         if each.severity is Severity.OK:  # otherwise the headline may say that requests pile up
-            faults += ((name, text) for text in _pile_ups(name, poll))
-    for name, text in faults:
+            faults += ((name, _Candidate(text)) for text in _pile_ups(name, poll))
+    for name, candidate in faults:
         if (backend := backends.get(name)) is not None:
-            yield _Candidate(text, (backend.responses_per_second or 0) / max(1, backend.servers))
+            yield candidate._replace(size=(backend.responses_per_second or 0) / max(1, backend.servers))
 
 
-def _removals(status: BalancerStatus, now: float) -> Iterator[tuple[str, str]]:
-    """Yield the backend and a text for each server that was recently lost, or keeps being removed."""
+def _lost_hosts(status: BalancerStatus, hung: Container[ServerKey], now: float) -> Iterator[tuple[str, str]]:
+    """Yield the backend and a text for each server that is lost, hangs, or keeps being removed."""
     recent = [each for each in status.changes if now < each.at / MILLISECONDS + OUTAGE_WINDOW]
     latest = {each.server: each for each in reversed(recent)}
     counts = Counter(each.server for each in recent if each.what == "removed")
-    for server, count in counts.items():
-        backend, last = server.partition("/")[0], latest[server]
+    for name, count in counts.items():
+        backend, last = name.partition("/")[0], latest[name]
         if count >= MIN_OUTAGES:
             times = f"{count} times in {duration_text(OUTAGE_WINDOW)}"
             yield backend, f"{last.member} was removed from {backend} {times}"
         elif last.what == "removed" and last.reason == Reason.FAILED:
             age = age_text(last.at, now)
             yield backend, f"{last.member} has failed, and was removed from {backend} {age} ago"
+    for server in status.servers:
+        if server.gossip == "failed":
+            yield server.backend, f"the agent of {server.member} has failed"
+        elif (server.member, server.backend, server.instance) in hung:
+            yield server.backend, f"{server.member} has stopped responding in {server.backend}"
 
 
 def _pile_ups(backend: str, poll: AssessedPoll) -> Iterator[str]:
@@ -160,7 +167,8 @@ def _differences(status: BalancerStatus) -> Iterator[_Candidate]:
 
 def _changes(status: BalancerStatus, now: float) -> Iterator[_Candidate]:
     # One slow server raises the mean of all responses, so that change would seem larger than its cause.
-    with_slow_server = {server.backend for server in status.servers if _is_slower(server)}
+    differences = ((server.backend, each.measure) for server in status.servers for each in server.differences)
+    with_slow_server = {backend for backend, measure in differences if measure == Measure.RESPONSE_TIME}
     for backend in status.backends:
         row = backend.recent_traffic
         if row is None:
@@ -171,11 +179,6 @@ def _changes(status: BalancerStatus, now: float) -> Iterator[_Candidate]:
             if _is_news(backend.severity, change.measure) and _is_notable(change) and _lasts(change, row):
                 text = f"{change.text} in {backend.name} ({age_text(change.at, now)} ago)"
                 yield _Candidate(text, _concerned(row, change.measure, change.before, change.after), change)
-
-
-def _is_slower(server: ServerRow) -> bool:
-    differences = server.recent_traffic.differences if server.recent_traffic else ()
-    return any(each.measure == Measure.RESPONSE_TIME for each in differences)
 
 
 def _is_news(severity: Severity | None, measure: str) -> bool:

@@ -80,8 +80,7 @@ def changes_text(changes: Sequence[TrafficChangeRow], now: float) -> Iterator[st
 
 def differences_text(server: ServerRow) -> list[str]:
     """Return how `server` differs from its peers, unless that is stated elsewhere."""
-    differences = server.recent_traffic.differences if server.recent_traffic else ()
-    return [each.text for each in differences if not each.is_stated]
+    return [each.text for each in server.differences if not each.is_stated]
 
 
 def age_text(moment: int, now: float) -> str:

@@ -28,8 +28,8 @@ from lb.queries.backend_hosts import StoppedRelease
 from lb.status.backends import BackendHealth
 from lb.status.certificates import DAY, certificate_metrics, certificate_report
 from lb.status.metrics import backend_metrics, policy_metrics, release_metrics, server_metrics, sync_metrics
+from lb.status.model import ReleasesRow
 from lb.status.recent_changes import ChangeHistory
-from lb.status.releases import BackendReleases
 from tests.integration.agent.harness import running
 from tests.support.real_haproxy import HOST
 from tests.unit.deploy.virtual_host import hold
@@ -123,7 +123,7 @@ def test_server_metrics_have_their_own_values():
 
 
 def test_release_metrics_have_their_own_values():
-    releases = [BackendReleases("web", {"v1": 7, "v2": 4}, hosts=13)]
+    releases = [ReleasesRow("web", {"v1": 7, "v2": 4}, hosts=13, text="")]
     stopped = [StoppedRelease("web", name, names(5)) for name in ("v3", "v4", "v5")]
     assert values(release_metrics([WEB, replace(WEB, name="api")], releases, stopped)) == {
         "release_hosts": {("web", "v1"): 7, ("web", "v2"): 4},

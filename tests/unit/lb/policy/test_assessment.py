@@ -25,7 +25,7 @@ def rates_of(servers) -> ErrorRates:
 def test_server_is_compared_only_with_its_own_backend():
     servers = {A: server(50, errors=20, requests=2), B: server(50), OTHER: server(50, errors=20)}
     poll = AssessedPoll(rates_of(servers), WorkerView(servers=servers), 1)
-    expected = Assessment(servers[A], Responses(50, 20), waiting=2, has_sent_5xx=True, is_failing=True)
+    expected = Assessment(servers[A], Responses(50, 20), waiting=2, is_failing=True)
     assert poll.server(A) == expected
     assert [poll.server(name).is_failing for name in (B, OTHER)] == [False, False]
     assert poll.backend("web").recent == Responses(100, 20)

@@ -7,6 +7,7 @@ from gossip.drain.hold_query import HoldRequest, Question, Report
 from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, with_holds
 from gossip.serf.effects import MemberUpdated
 from gossip.serf.queries import IncomingQuery
+from lb.policy.assessment import AssessedPoll
 from lb.policy.error_rate import ErrorRates
 from lb.policy.health import Health
 from lb.policy.plan import PlanConfig
@@ -144,4 +145,5 @@ class Balancer:
         return Snapshot(self.decisions.snapshot, self.views, self.error_rates, self.queries.history, self.now)
 
     def stopped_releases(self):
-        return self.snapshot().stopped_releases("web")
+        poll = AssessedPoll(self.error_rates, WorkerView(servers=self.views or {}), self.now)
+        return self.snapshot().stopped_releases("web", poll)

@@ -1,5 +1,6 @@
 """The headline, outages, shares, timeline and certificate report, from views of HAProxy on virtual time."""
 
+from collections import Counter
 from itertools import groupby
 from pathlib import Path
 from random import Random
@@ -38,7 +39,7 @@ from lb.status.backends import SHARED_CAUSE, BackendJudge, shares
 from lb.status.certificates import DAY, certificate_report
 from lb.status.metrics import MAX_SERVER_SERIES, server_metrics
 from lb.status.model import FindingRow
-from lb.status.releases import BackendReleases
+from lb.status.releases import releases_row
 from lb.status.server_history import MAX_SERVER_EVENTS, ServerHistory
 from lb.status.server_rows import drain_text
 from lb.status.timeline import OutageKind, Outages
@@ -237,7 +238,7 @@ def test_number_of_error_series_is_limited_to_the_worst_servers():
 
 
 def test_every_host_is_counted_in_the_text_of_the_releases():
-    releases = BackendReleases("shop", {"v4": 4, "v3": 3, "v2": 2, "v1": 1, "v0": 1}, hosts=12)
+    releases = releases_row("shop", Counter({"v4": 4, "v3": 3, "v2": 2, "v1": 1, "v0": 1, "": 1}))
     assert (
         releases.text
         == "shop: v4 on 4 of 12 hosts, v3 on 3, v2 on 2, other releases on 2, no release name on 1"

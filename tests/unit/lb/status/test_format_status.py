@@ -88,7 +88,9 @@ def table_of(*servers):
     ],
 )
 def test_first_line_points_to_a_note_only_if_it_says_ok(severity, kind, first_line):
-    lines = lines_of(severity=severity, notes=[{"kind": kind, "text": "a cause"}])
+    lines = lines_of(
+        severity=severity, findings=[{"kind": kind, "subject": "", "text": "", "detail": "a cause"}]
+    )
     assert lines[:2] == [first_line, "note: a cause"]
 
 
@@ -97,8 +99,12 @@ def test_first_line_points_to_a_note_only_if_it_says_ok(severity, kind, first_li
     [("ok", "OK: web, but a fact; read the notes"), ("warning", "WARNING: web; a fact")],
 )
 def test_first_line_has_the_highlight_at_any_severity(severity, first_line):
-    notes = [{"kind": "network", "text": "a cause"}]
-    assert lines_of(severity=severity, highlight="a fact", notes=notes)[0] == first_line
+    findings = [{"kind": "network", "subject": "", "text": "a cause"}]
+    assert lines_of(severity=severity, highlight="a fact", findings=findings)[0] == first_line
+
+
+def test_daemon_without_findings_gets_no_pointer_to_notes_that_are_not_shown():
+    assert lines_of(severity="ok", notes=[{"kind": "network", "text": "a cause"}])[0] == "OK: web"
 
 
 def test_each_finding_is_stated_once():
@@ -106,7 +112,7 @@ def test_each_finding_is_stated_once():
         return {"kind": "backend", "subject": "", "text": text, "severity": "warning"} | keys
 
     findings = [
-        finding("shop fails", detail="a cause; a remedy", since=1000, is_in_headline=True),
+        finding("shop fails", subject="shop", detail="a cause; a remedy", since=1000, is_in_headline=True),
         finding("a fourth problem"),
         finding("an observation", detail="an observation; a hint", severity="ok"),
     ]
@@ -149,6 +155,13 @@ def test_last_changes_leave_out_the_current_phase_of_a_hold():
 def test_backend_has_its_summary_unless_a_finding_states_it():
     backend = STATUS["backends"][0] | {"name": "shop", "severity": "critical", "summary": "shop fails"}
     assert "backend shop fails" in lines_of(backends=[backend])
+
+
+@pytest.mark.parametrize("severity", ["ok", "unknown"])
+def test_finding_about_a_release_does_not_replace_the_summary_of_its_backend(severity):
+    backend = STATUS["backends"][0] | {"name": "shop", "severity": severity, "summary": "shop: 2 servers"}
+    finding = {"kind": "deploy", "subject": "shop", "text": "a release is stopped", "severity": "warning"}
+    assert "backend shop: 2 servers" in lines_of(backends=[backend], findings=[finding])
 
 
 def test_change_of_the_requests_without_a_backend_is_shown_after_they_have_ended():

@@ -13,7 +13,7 @@ from lb.haproxy.api import show_stat
 from lb.policy.assessment import AssessedPoll
 from lb.policy.error_rate import ErrorRates
 from lb.policy.view import AttemptCounters, ServerName, ServerView, Traffic, WorkerIdentity, WorkerView
-from lb.status.findings import flapping_findings, with_details
+from lb.status.findings import flapping_findings
 from lb.status.model import BackendRow, ChangeRow, CommandStatus, Digests, HoldRow, ServerRow
 from lb.status.server_history import ServerEvent, ServerState
 from lb.status.traffic_report import TrafficReport, main_facts
@@ -318,9 +318,10 @@ def test_first_line_names_a_crashing_server_and_the_note_adds_only_the_remedy():
     site = Site()
     events = [ServerEvent(0, ServerName("web", "b"), ServerState.DOWN, ServerState.UP, "")] * 3
     site.rest = {"findings": tuple(flapping_findings(events, 1))}
-    status = site.status
-    text = format_status(replace(status, findings=with_details(status.findings, status.highlight)), 1)
-    assert text.startswith("OK: web, but web: b went down 3 times in 10 min\nnote: the application on b")
+    text = format_status(site.status, 1)
+    first, note, *_ = text.splitlines()
+    assert first == "OK: web, but web: b went down 3 times in 10 min; read the notes"
+    assert note.startswith("note: the application on b")
 
 
 @pytest.mark.parametrize(
