@@ -110,21 +110,18 @@ def last_changes(samples: Sequence[Sample]) -> list[TrafficChange]:
     return sorted(changes, key=lambda change: -change.at)
 
 
-class _Period(NamedTuple):
-    responses: Responses
-    seconds: float
+def _value_of(measure: Measure, sample: Sample) -> float:
+    if measure is Measure.TRAFFIC:
+        return sample.responses.total / (sample.end - sample.start)
+    return value_of(measure, sample.responses)
 
-    def value_of(self, measure: Measure) -> float:
-        if measure is Measure.TRAFFIC:
-            return self.responses.total / self.seconds
-        return value_of(measure, self.responses)
 
-    def is_markedly_higher(self, measure: Measure, other: "_Period") -> bool:
-        if measure is not Measure.TRAFFIC:
-            return is_markedly_higher(measure, self.responses, other.responses)
-        higher, lower = self.value_of(measure), other.value_of(measure)
-        extra_responses = (higher - lower) * min(self.seconds, other.seconds)
-        return higher >= MARKED_FACTOR * lower and extra_responses >= MARKED_RESPONSES
+def _is_markedly_higher(measure: Measure, this: Sample, that: Sample) -> bool:
+    if measure is not Measure.TRAFFIC:
+        return is_markedly_higher(measure, this.responses, that.responses)
+    higher, lower = _value_of(measure, this), _value_of(measure, that)
+    extra_responses = (higher - lower) * min(this.end - this.start, that.end - that.start)
+    return higher >= MARKED_FACTOR * lower and extra_responses >= MARKED_RESPONSES
 
 
 def _store_changes(samples: deque[Sample]) -> None:
@@ -140,20 +137,19 @@ def _changes_at(samples: Sequence[Sample], position: int) -> tuple[TrafficChange
 
     A change usually falls inside a sample, so that sample has neither the old value nor the new one.
     """
-    before = _period(samples[max(0, position - COMPARED_SAMPLES) : position])
-    after = _period(samples[position + 1 : position + 1 + COMPARED_SAMPLES])
+    before = _merged(samples[max(0, position - COMPARED_SAMPLES) : position])
+    after = _merged(samples[position + 1 : position + 1 + COMPARED_SAMPLES])
     at = (samples[position].start + samples[position].end) / 2
     return tuple(
-        TrafficChange(at, measure, before.value_of(measure), after.value_of(measure))
+        TrafficChange(at, measure, _value_of(measure, before), _value_of(measure, after))
         for measure in (Measure.TRAFFIC, *COMPARED)
-        if after.is_markedly_higher(measure, before) or before.is_markedly_higher(measure, after)
+        if _is_markedly_higher(measure, after, before) or _is_markedly_higher(measure, before, after)
     )
 
 
-def _period(samples: Sequence[Sample]) -> _Period:
-    return _Period(
-        sum((each.responses for each in samples), NO_RESPONSES), samples[-1].end - samples[0].start
-    )
+def _merged(samples: Sequence[Sample]) -> Sample:
+    responses = sum((each.responses for each in samples), NO_RESPONSES)
+    return Sample(samples[0].start, samples[-1].end, responses, samples[-1].servers)
 
 
 def _last_change(measure: Measure, moments: Sequence[Sequence[TrafficChange]]) -> TrafficChange:
