@@ -18,11 +18,12 @@ from gossip.drain.thresholds import (
     MARKED_SECONDS,
     MARKED_SHARE,
     MIN_COMPARED_RESPONSES,
+    WINDOW,
 )
 from lb.haproxy.render.routes import NO_ROUTE
 from lb.policy.assessment import AssessedPoll
 from lb.policy.error_rate import ErrorRates, ServersOf
-from lb.policy.view import NO_BACKEND, Responses, ServerName
+from lb.policy.view import NO_BACKEND, NO_RESPONSES, Responses, ServerName
 from lb.status.model import DifferenceRow, Measure, OwnResponse, TrafficRow
 from lb.status.traffic_text import difference_text, traffic_text
 
@@ -40,6 +41,8 @@ def server_traffic(name: ServerName, poll: AssessedPoll) -> TrafficRow | None:
     server = poll.server(name)
     if server is None or not server.view.is_http:
         return None
+    if server.recent is NO_RESPONSES:
+        return _IDLE_ROW
     row = _row(server.recent, server.seconds, {}, is_time_upper_bound=server.is_time_upper_bound)
     if not _may_differ(server.recent):  # the usual case, for speed
         return row
@@ -141,3 +144,6 @@ def _row(
         from_haproxy={kind.value: count for kind, count in own.items() if count > 0},
     )
     return replace(row, text=traffic_text(row))
+
+
+_IDLE_ROW = _row(NO_RESPONSES, WINDOW, {})  # shared, because many servers of a large site are idle

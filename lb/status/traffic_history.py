@@ -139,6 +139,8 @@ def _changes_at(samples: Sequence[Sample], position: int) -> tuple[TrafficChange
     """
     before = _merged(samples[max(0, position - COMPARED_SAMPLES) : position])
     after = _merged(samples[position + 1 : position + 1 + COMPARED_SAMPLES])
+    if not before.responses.total and not after.responses.total:  # an idle backend, for speed
+        return ()
     at = (samples[position].start + samples[position].end) / 2
     return tuple(
         TrafficChange(at, measure, _value_of(measure, before), _value_of(measure, after))
