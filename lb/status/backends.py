@@ -46,11 +46,12 @@ class BackendHealth(Struct, frozen=True, dict=True):
         working: the number of serving servers that are not `failing`.
         slow: the number of serving servers whose last health check has timed out.
         from_servers: the sum of the servers' recent counts, without HAProxy's own responses.
-        sending_5xx: the servers that have recently sent a 5xx themselves; only `failing` servers, if any.
+        sending_5xx: the servers that have recently sent a 5xx themselves; only those that stand out, if any.
         has_sent_5xx: whether clients have recently received a 5xx, from a server or from HAProxy.
         requests: the requests in flight at the servers.
         waiting: the requests at the servers that have no response header yet.
         backlogged: the servers that are far slower than the others, in rotation or ejected, sorted by name.
+        times_out_beside_drains: whether some servers are drained, and the checks of all others time out.
     """
 
     name: str
@@ -76,6 +77,7 @@ class BackendHealth(Struct, frozen=True, dict=True):
     requests: int = 0
     waiting: int = 0
     backlogged: tuple[str, ...] = ()
+    times_out_beside_drains: bool = False
 
     @property
     def servers(self) -> int:
@@ -136,7 +138,8 @@ class BackendHealth(Struct, frozen=True, dict=True):
             parts = [f"{percent(error_ratio(recent))} of recent requests failed"]
         else:
             parts = ["requests are retried or cancelled"]
-        if in_rotation := [name for name in self.failing if name not in self.ejected]:
+        in_rotation = [name for name in self.failing if name not in self.ejected]
+        if in_rotation and not self.fail_alike:
             parts.append(f"at {named(in_rotation)}")
         if self.ejected:
             parts.append(f"with {self._ejected_text()}")
@@ -188,6 +191,8 @@ class BackendJudge:
         serving = {key: each.view for key, each in servers.items() if each.view.traffic.gets_requests}
         passed = [server.check for server in serving.values() if server.check.state is CheckState.PASSED]
         is_failing_now = is_http and self._track_failing(name, recent, poll.now)
+        fail_alike = (is_failing_now or not serving) and _fail_alike(servers, failing)
+        suspects = failing if failing and not fail_alike else servers.keys()
         return BackendHealth(
             name,
             healthy=len(servers) - drained - down,
@@ -205,16 +210,17 @@ class BackendJudge:
                 for each in sorted(serving.keys() & failing - ejected)
             },
             excess_delay=report.overloaded.get(name, 0.0),
-            fail_alike=(is_failing_now or not serving) and _fail_alike(servers, failing),
+            fail_alike=fail_alike,
             is_on_backup=states[Traffic.BACKUP] > 0,
             is_in_maintenance=name in in_maintenance,
             has_only_redirects=bool(passed) and all(check.is_redirect for check in passed),
             from_servers=backend.recent,
-            sending_5xx=_names(key for key in failing or servers if self._rates.has_sent_5xx(key, poll.now)),
+            sending_5xx=_names(key for key in suspects if self._rates.has_sent_5xx(key, poll.now)),
             has_sent_5xx=self._rates.has_sent_5xx(name, poll.now),
             requests=sum(each.view.requests for each in servers.values()),
             waiting=sum(each.waiting for each in servers.values()),
             backlogged=_names(report.backlogs.keys() & servers.keys()),
+            times_out_beside_drains=bool(drained) and _times_out_beside_drains(servers),
         )
 
     def _track_failing(self, backend: str, recent: Responses, now: float) -> bool:
@@ -245,8 +251,18 @@ def _fail_alike(servers: Assessments, failing: Set[ServerName]) -> bool:
     views = [each.view for each in in_use.values()]
     if all(view.is_down and view.check.has_failed for view in views):
         return len({(view.check.state, view.check.http_status) for view in views}) == 1
-    some_are_worse = 0 < len(in_use.keys() & failing) < len(in_use)
-    return not some_are_worse and all(each.recent.attempts.failed for each in in_use.values())
+    rates = [each.recent.attempts.failure_rate for each in in_use.values()]
+    # Similar rates can lie on both sides of the threshold for a failing server.
+    are_similar = min(rates) >= max(rates) / 2
+    only_some_fail = 0 < len(in_use.keys() & failing) < len(in_use)
+    return min(rates) > 0 and (are_similar or not only_some_fail)
+
+
+def _times_out_beside_drains(servers: Assessments) -> bool:
+    views = [each.view for each in servers.values()]
+    # gossip-lb also drains a server because its check fails, and that drain is no cause.
+    others = [view for view in views if not view.is_drained or view.check.has_failed]
+    return 0 < len(others) < len(views) and all(view.check.has_timed_out for view in others)
 
 
 def shares(servers: Servers) -> dict[ServerName, float]:

@@ -46,6 +46,7 @@ _LOST = (
     "HAProxy reused it",
     f"{_READ_LOG}, and raise its keep-alive timeout",
 )
+_END_DRAINS = "the load of the drained servers may be too much for the others, so end a drain if you can"
 _AVOID_REDIRECT = (
     "set health_check to a path that responds with 200. If the application redirects to HTTPS, "
     "serve HTTPS, and make the application trust X-Forwarded-Proto"
@@ -91,6 +92,8 @@ def with_backends(
         if cause := next((each for each in others if _explains(each, backend)), None):
             others.remove(cause)
             finding = replace(finding, kind=cause.kind, cause=cause.text, remedy=cause.remedy)
+        if backend.times_out_beside_drains:
+            finding = replace(finding, remedy="; ".join(filter(None, (_END_DRAINS, finding.remedy))))
         problems.append(finding)
     problems += (each for each in others if each.severity is not Severity.OK)
     problems.sort(key=lambda each: each.severity.rank)

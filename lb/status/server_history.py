@@ -41,6 +41,8 @@ class ServerEvent(NamedTuple):
     @property
     def text(self) -> str:
         """The event in words that follow the server's name."""
+        if self.state is ServerState.DRAINING:  # "is draining" would suggest a command, also after a crash
+            return "gets no new requests"
         if self.state is not ServerState.UP:
             return f"is {self.state}"
         return "is healthy again" if self.previous is ServerState.DOWN else "is back in rotation"

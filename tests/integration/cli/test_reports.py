@@ -88,6 +88,7 @@ def test_status_sends_no_query_without_a_load_balancer(agent):
 def test_doctor_shows_the_notes_and_still_succeeds(agent):
     note, summary = agent.output("doctor").splitlines()
     assert note == "note: a cause"
+    assert summary.startswith("no findings: ")  # "healthy" would contradict the note
     assert summary.endswith("messages get through; read the notes")
     document = json.loads(agent.output("doctor", "--format=json"))
     assert (document["observer"], document["notes"]) == ("web", ["a cause"])

@@ -47,6 +47,7 @@ from tests.unit.lb.status.examples import health_of
 
 UP = ServerView(Traffic.ACTIVE, check=Check(CheckState.PASSED))
 DOWN = ServerView(Traffic.DOWN, check=Check(CheckState.REFUSED, "Connection refused"))
+TIMED_OUT = ServerView(Traffic.DOWN, check=Check(CheckState.SLOW, code="L7TOUT"))
 DRAINED = ServerView(Traffic.MAINTENANCE)
 REDIRECTING = ServerView(Traffic.ACTIVE, check=Check(CheckState.PASSED, http_status=301))
 SERVER = ServerName("api", "0")
@@ -149,6 +150,29 @@ def test_a_third_of_the_requests_failing_is_reported_once_within_8_seconds_and_s
 def test_errors_on_all_servers_point_to_a_shared_cause():
     assert SHARED_CAUSE in Site(2).run(5, (20, 4), (20, 5)).text
     assert SHARED_CAUSE not in Site(2).run(5, (20, 1), (20, 10)).text
+
+
+def test_server_that_fails_a_little_less_often_is_not_taken_for_healthy():
+    site = Site(3)
+    text = site.run(5, (100, 59), (100, 49), (100, 69)).text
+    assert text == f"api: 59% of recent requests failed ({SHARED_CAUSE})"
+
+
+@pytest.mark.parametrize(
+    ("api", "is_named"),
+    [
+        ([DRAINED, DRAINED, TIMED_OUT], True),
+        ([DRAINED, TIMED_OUT, UP], False),  # the load does not explain why only one server is slow
+        ([DRAINED, DOWN], False),
+        ([TIMED_OUT, TIMED_OUT], False),
+        ([replace(TIMED_OUT, traffic=Traffic.DRAINED), TIMED_OUT], False),  # drained because it hangs
+        ([DRAINED], False),
+    ],
+)
+def test_drains_are_named_if_all_other_servers_time_out(api, is_named):
+    backends = health_of(["api"], WorkerView(servers=servers_of(api=api)))
+    [finding] = findings.with_backends(backends, [], lambda _: None)
+    assert ("the drained servers" in finding.note) is is_named
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -257,7 +281,13 @@ def test_timeline_has_failures_and_drains_but_not_the_wait_for_a_first_check():
     for row in (unchecked, UP, DOWN, DOWN, UP, busy, DRAINED, busy, restarted, UP):
         history.observe({SERVER: row}, 0.0)
     texts = [event.text for event in reversed(history.events)]
-    assert texts == ["is down", "is healthy again", "is draining", "is drained", "is back in rotation"]
+    assert texts == [
+        "is down",
+        "is healthy again",
+        "gets no new requests",
+        "is drained",
+        "is back in rotation",
+    ]
 
 
 def test_timeline_is_limited():
