@@ -45,11 +45,16 @@ class EarlierRules(Struct, frozen=True):
 
 def read_earlier_rules(frontend: Section) -> EarlierRules:
     """Return what the lines of `frontend` do above its `forwarding_rules`."""
-    lines = takewhile(lambda line: not is_forwarding_rule(line), frontend.lines)
+    lines = takewhile(lambda line: not _begins_forwarding_rules(line), frontend.lines)
     actions = [line.words[1:3] for line in lines if line.words[0] == "http-request" and len(line.words) > 2]
     names = (unquoted(name).lower() for action, name in actions if action in ("set-header", "add-header"))
     headers = {name for name in names if re.match(_FORWARDED, name) and _HEADER_NAME.fullmatch(name)}
     return EarlierRules(tuple(sorted(headers)), any(action == "set-src" for action, _ in actions))
+
+
+def _begins_forwarding_rules(line: Line) -> bool:
+    # Only the variables are certain signs. An operator's own rule may have the same condition as ours.
+    return _SAVED_HEADER in line.directive or _SEARCH_RESULT in line.directive
 
 
 def is_forwarding_rule(line: Line) -> bool:

@@ -1,6 +1,9 @@
 """The rules that remove forwarded headers spare what a template's earlier lines have set."""
 
-from lb.haproxy.render.forwarded_headers import EarlierRules, forwarding_rules
+import pytest
+
+from lb.haproxy.config.parser import sections
+from lb.haproxy.render.forwarded_headers import EarlierRules, forwarding_rules, read_earlier_rules
 
 
 def test_header_that_the_template_has_set_is_saved_before_the_removal_and_restored_afterwards():
@@ -11,3 +14,22 @@ def test_header_that_the_template_has_set_is_saved_before_the_removal_and_restor
     assert remove.startswith("http-request del-header")
     assert restore.startswith("http-request set-header x-forwarded-host %[var(txn.lb_header_0)] if")
     assert scheme.startswith("http-request set-header X-Forwarded-Proto %[ssl_fc")
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "if !{ req.hdr(x-forwarded-proto) -m found }",
+        "unless { req.hdr(x-forwarded-proto) -m found }",
+        "if { req.fhdr_cnt(x-forwarded-for) eq 1 }",
+    ],
+)
+def test_template_line_with_a_condition_of_the_generated_rules_counts_as_an_earlier_rule(condition):
+    lines = (
+        "frontend http",
+        f"http-request set-header X-Forwarded-Proto https {condition}",
+        "http-request set-header X-Real-IP %[src]",
+        *forwarding_rules((), EarlierRules(), has_https=False, has_forwardfor=False, is_plain=True),
+    )
+    frontend = sections("\n".join(lines).encode())[-1]
+    assert read_earlier_rules(frontend).headers == ("x-forwarded-proto", "x-real-ip")
