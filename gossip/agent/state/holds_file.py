@@ -22,7 +22,7 @@ from gossip.system.runtime_directory import SHARED_MEMORY, boot_id, is_private, 
 MAX_BYTES = 4096
 OBSOLETE_PREFIX = "baseline."
 """Deploys of 0.12.0 have stored such tags, also in the agent's ``tags_file``. They are dropped."""
-_OBSOLETE_VALUE = re.compile(r"(\+?[0-9a-f]{6} ?)+")
+_OBSOLETE_VALUE = re.compile(r"\+?[0-9a-f]{6}( \+?[0-9a-f]{6})*")
 """The digests in such a tag. An operator's own tag may have the same prefix."""
 
 

@@ -69,6 +69,10 @@ def test_tags_file_loses_a_baseline_but_keeps_an_operators_tag_with_that_prefix(
     assert restore_tags(path, tags).keys() & tags.keys() == {"baseline.os"}
 
 
+def test_operators_tag_with_a_commit_id_is_no_baseline(path):
+    assert "baseline.commit" in restore_tags(path, {"baseline.commit": "4e766238a1b2"})
+
+
 @pytest.mark.parametrize(
     "content",
     [b"", b"\xff", b"[]", b"{}", b'{"holds": 1}', b'{"holds": {"hold.a": []}}', b"[" * 4000],
