@@ -101,7 +101,9 @@ def _services(tags: Mapping[str, str], role_tag: str, requested: str) -> dict[st
     tags = advertised(tags)
     services = {t.removeprefix(SERVICE): value.split() for t, value in tags.items() if t.startswith(SERVICE)}
     if tags.get(role_tag, BALANCER) == BALANCER or (services and PORT_TAG not in tags):
-        return services
+        # A changed weight outlasts its service, and would apply again if the service returned.
+        changed = [tag.removeprefix(OVERRIDE_PREFIX) for tag in override_tags(tags)]
+        return {name: [] for name in changed} | services
     prefixes = (CONFIGURED_PREFIX, OVERRIDE_PREFIX)
     weighted = {tag.removeprefix(prefix) for tag in tags for prefix in prefixes if tag.startswith(prefix)}
     names = {requested} if SERVICE_NAME.fullmatch(requested) else weighted - services.keys() or {UNKNOWN}

@@ -86,6 +86,18 @@ def test_a_change_outlasts_a_reload_and_a_restart_until_it_is_reset(tmp_path):
         assert shown(restarted(agent)) == ["web 80 100 default"]
 
 
+def test_the_change_of_a_service_that_was_removed_is_shown_and_can_be_reset(tmp_path):
+    with agents(tmp_path) as cluster:
+        agent = cluster.start(OURS, "host", "--service=web=80,canary=81")
+        shown(agent, "canary", "0")
+        agent.process.kill()
+        agent.wait(TIMEOUT)
+        agent = cluster.start(OURS, "host", "--service=web=80", host=agent.host)
+        assert shown(agent) == ["canary - 0 gossip weight", "web 80 100 default"]
+        shown(agent, "canary", "reset")
+        assert shown(agent) == ["web 80 100 default"]
+
+
 def test_tags_file_keeps_a_change_but_not_a_weight_that_was_removed_from_the_settings(tmp_path):
     tags_file = f"--tags-file={tmp_path / 'tags.json'}"
     with agents(tmp_path) as cluster:
