@@ -193,7 +193,7 @@ class ManagedBlockRenderer:
         if not self.closing_on_response or not proxy.is_http or reaches_current_worker:
             return ()
         # The rules of a ``listen`` section also apply to the requests that it sends to other backends.
-        return () if proxy.find("use_backend") else (closing_rule(name),)
+        return () if proxy.find("use_backend") else (closing_rule(name, sticky.server_sample(proxy)),)
 
     def _managed_servers(self, plan: Plan) -> Plan:
         """Return `plan` without the servers that already have a ``server`` line written by the operator."""

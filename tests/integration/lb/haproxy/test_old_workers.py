@@ -259,9 +259,7 @@ class TestClients:
                 assert await worker.servers(cookie="ID=a") == {"b"}
 
     async def test_lose_their_connection_if_no_known_server_remains_in_a_user_managed_file(self, site):
-        own_file = configuration(site, {}, {}, ["balance source"]).replace(RULE, b"")
-        own_file = own_file.replace(b"option idle-close-on-response\n", b"")
-        site.renderer = ManagedBlockRenderer(own_file, ["web"], site.render_config)
+        use_own_file(site, "balance source")
         async with web_servers("a", "b") as ports:
             old = site.content({"a": ports["a"]})
             async with old_worker(site, old, site.content(ports)) as worker:
@@ -271,6 +269,32 @@ class TestClients:
                 with pytest.raises(ConnectionError):
                     await worker.clients[0].get()
                 assert await Client(site).get() == "b"
+
+    async def test_keep_their_connection_while_the_last_known_server_is_only_drained(self, site):
+        use_own_file(site, "balance source")
+        async with web_servers("a", "b") as ports:
+            old = site.content({"a": ports["a"]})
+            async with old_worker(site, old, site.content(ports)) as worker:
+                await worker.follow("set server web/b state ready")
+                await worker.follow("set server web/a state drain")
+                assert await worker.servers() == {"a"}
+
+    async def test_keep_their_connection_if_their_cookie_names_a_remaining_server(self, site):
+        async with web_servers("a", "b", "retired") as ports:
+            retired = f"server retired {HOST}:{ports.pop('retired')} cookie retired weight 0"
+            use_own_file(site, "cookie ID insert indirect", retired)
+            old = site.content({"a": ports["a"]})
+            async with old_worker(site, old, site.content(ports)) as worker:
+                await worker.follow("set server web/a state maint")
+                assert await worker.servers(cookie="ID=retired") == {"retired"}
+                with pytest.raises(ConnectionError):
+                    await worker.clients[0].get(cookie="ID=a")
+
+
+def use_own_file(site, *lines):
+    own_file = configuration(site, {}, {}, lines).replace(RULE, b"")
+    own_file = own_file.replace(b"option idle-close-on-response\n", b"")
+    site.renderer = ManagedBlockRenderer(own_file, ["web"], site.render_config)
 
 
 def use_settings(site, **settings):
