@@ -7,7 +7,6 @@ Trio, and `serf-client2` cannot be installed.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -80,8 +79,9 @@ def _normalized(result: Any) -> tuple[Any, Any]:
     body = result.body
     if isinstance(body, dict) and "runtime" in body:
         body = {section: sorted(body[section]) for section in SERFS_SECTIONS}
-    text = re.sub(r"b'[^']*'", "ADDR", repr(body))
-    return result.head, text
+    if isinstance(body, dict) and body.get("Members"):
+        body = {**body, "Members": [member | {"Addr": "ADDR"} for member in body["Members"]]}
+    return result.head, body
 
 
 def test_join_returns_the_number_of_agents_contacted(cluster, client):
