@@ -94,7 +94,8 @@ GENERAL = {
             FRONTEND: [
                 f"acl trusted_proxy src {NETWORK}",
                 "if trusted_proxy",
-                "if !trusted_proxy",
+                "} trusted_proxy",
+                "} !trusted_proxy",
             ]
         },
         HTTPS,
@@ -158,7 +159,8 @@ OF_BACKEND = {
         {"backend.$NAME.maintenance": True, "error_page_503": "$DIR/sorry.html"},
     ),
     "basic_auth": Row(
-        ["ann:a"], {OWN: [sha256(b"ann:a").hexdigest(), "auth realm $NAME unless lb.password"]}
+        ["ann:a"],
+        {OWN: [sha256(b"ann:a").hexdigest(), "auth realm $NAME unless lb.password", "txn.lb_authorized"]},
     ),
     "basic_auth_paths": Row(
         ["/own"], {OWN: ["beg /own/", "!lb_protected", ...]}, {"backend.$NAME.basic_auth": ["ann:a"]}
