@@ -131,6 +131,8 @@ def test_a_site_needs_no_file_until_a_reload_has_read_one(balancer):
     file.parent.mkdir()
     balancer.env |= {"GOSSIP_SETTINGS_DIR": str(file.parent)}
     balancer.start("", None)
+    # If gossip-lb were killed before it has recorded its HAProxy, that process would outlive the test.
+    eventually(lambda: "haproxy supervised" in balancer.log(), TIMEOUT, balancer.log)
     balancer.restart_daemon()
     expect(balancer, ADMITS, removals=0)
     file.write_text(PROTECTED)
