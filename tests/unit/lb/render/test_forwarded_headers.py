@@ -3,7 +3,13 @@
 import pytest
 
 from lb.haproxy.config.parser import sections
-from lb.haproxy.render.forwarded_headers import EarlierRules, forwarding_rules, read_earlier_rules
+from lb.haproxy.config.parser import sections
+from lb.haproxy.render.forwarded_headers import (
+    EarlierRules,
+    forwarding_rules,
+    is_forwarding_rule,
+    read_earlier_rules,
+)
 
 
 def test_header_that_the_template_has_set_is_saved_before_the_removal_and_restored_afterwards():
@@ -33,3 +39,10 @@ def test_template_line_with_a_condition_of_the_generated_rules_counts_as_an_earl
     )
     frontend = sections("\n".join(lines).encode())[-1]
     assert read_earlier_rules(frontend).headers == ("x-forwarded-proto", "x-real-ip")
+
+
+def test_generated_rules_are_told_from_an_operators_rule():
+    own = "http-request set-header X-Forwarded-Host example.com"
+    rules = forwarding_rules((), EarlierRules(), has_https=False, has_forwardfor=False, is_plain=True)
+    (frontend,) = sections("\n".join(("frontend http", own, *rules, "")).encode())
+    assert [line.directive for line in frontend.lines if not is_forwarding_rule(line)] == [own]
