@@ -3,7 +3,6 @@
 import pytest
 
 from lb.haproxy.config.parser import sections
-from lb.haproxy.config.parser import sections
 from lb.haproxy.render.forwarded_headers import (
     EarlierRules,
     forwarding_rules,
