@@ -51,7 +51,7 @@ class BackendHealth(Struct, frozen=True, dict=True):
         requests: the requests in flight at the servers.
         waiting: the requests at the servers that have no response header yet.
         backlogged: the servers that are far slower than the others, in rotation or ejected, sorted by name.
-        times_out_beside_drains: whether some servers are drained, and the checks of all others time out.
+        times_out_during_drain: whether some servers are drained, and the checks of all others time out.
     """
 
     name: str
@@ -77,7 +77,7 @@ class BackendHealth(Struct, frozen=True, dict=True):
     requests: int = 0
     waiting: int = 0
     backlogged: tuple[str, ...] = ()
-    times_out_beside_drains: bool = False
+    times_out_during_drain: bool = False
 
     @property
     def servers(self) -> int:
@@ -220,7 +220,7 @@ class BackendJudge:
             requests=sum(each.view.requests for each in servers.values()),
             waiting=sum(each.waiting for each in servers.values()),
             backlogged=_names(report.backlogs.keys() & servers.keys()),
-            times_out_beside_drains=bool(drained) and _times_out_beside_drains(servers),
+            times_out_during_drain=bool(drained) and _times_out_during_drain(servers),
         )
 
     def _track_failing(self, backend: str, recent: Responses, now: float) -> bool:
@@ -258,9 +258,9 @@ def _fail_alike(servers: Assessments, failing: Set[ServerName]) -> bool:
     return min(rates) > 0 and (are_similar or not only_some_fail)
 
 
-def _times_out_beside_drains(servers: Assessments) -> bool:
+def _times_out_during_drain(servers: Assessments) -> bool:
     views = [each.view for each in servers.values()]
-    # gossip-lb also drains a server because its check fails, and that drain is no cause.
+    # gossip-lb also drains a server whose check fails. Such a drain is a result of the fault.
     others = [view for view in views if not view.is_drained or view.check.has_failed]
     return 0 < len(others) < len(views) and all(view.check.has_timed_out for view in others)
 

@@ -92,7 +92,7 @@ def with_backends(
         if cause := next((each for each in others if _explains(each, backend)), None):
             others.remove(cause)
             finding = replace(finding, kind=cause.kind, cause=cause.text, remedy=cause.remedy)
-        if backend.times_out_beside_drains:
+        if backend.times_out_during_drain:
             finding = replace(finding, remedy="; ".join(filter(None, (_END_DRAINS, finding.remedy))))
         problems.append(finding)
     problems += (each for each in others if each.severity is not Severity.OK)

@@ -61,7 +61,7 @@ def weight(service: str | None, value: str | None, role_tag: str, rpc_addr: str,
     The instances of a service divide its share among them. 'reset' restores the weight from the agent's
     settings or the container's label.
 
-    A change lasts until you reset it. Only with the systemd unit or a tags_file does it outlast a reboot.
+    A change lasts until you reset it. Without the systemd unit or a tags_file, a reboot also ends it.
     """
     name, has_instance, endpoint = (service or "").partition("=")
     instance = instance_of(endpoint)
