@@ -32,7 +32,8 @@ class WaitingRoom(Generic[RequestT]):
     """Holds each request for up to `limit` seconds. The requests belong to no worker, so a reload keeps them.
 
     `on_end` is called with a request that stops waiting, and with whether its backend has a server. With
-    `counts_from_outage`, as by default, no request waits beyond the first `limit` seconds of an outage.
+    `counts_from_outage`, as by default, no request waits beyond the first `limit` seconds of an outage. The
+    model omits the longer wait for unreachable servers, so it loses more requests there than HAProxy does.
     """
 
     _schedule: Schedule

@@ -14,7 +14,8 @@ soon be late. HAProxy may then mark them DOWN, which sheds the excess load.
 
 A server that cannot be reached is kept in the same way, for `MAX_UNREACHABLE_TIME`. Otherwise the requests
 that are still trying to connect would be redispatched, find no server, and fail. If they can wait for a
-server instead, it is not kept: the waiting requests would be released to it, and use up their retries.
+server instead, it is not kept: the waiting requests would be released to it, and use up their retries. The
+default wait then lasts for `MAX_UNREACHABLE_TIME`, so that it saves as many requests (see `is_cut_off`).
 
 Any other result means that the server cannot serve: a refused connection, or a wrong HTTP status. A server
 is kept only if it passed its last check that did not time out.
@@ -33,7 +34,7 @@ from lb.policy.traffic.states import ServerRecord
 from lb.policy.view import CheckState, ServerName, ServerView
 
 MAX_UNREACHABLE_TIME = 30.0
-"""Seconds after which a quick 503 is better than further attempts to connect."""
+"""Seconds after which a quick 503 is better than further attempts. The Lua script has the same number."""
 EPISODE_DELAY = 0.7
 """Seconds of unusual delay from which the queues are watched, before any check has timed out."""
 MIN_RESPONSES = 20
@@ -89,6 +90,15 @@ class BusyServers:
             episode = self._episodes[backend.name] = _Episode(backend.served)
         episode.update(waiting, backend.served, now)
         return episode
+
+
+def is_cut_off(backend: BackendRecord, now: float) -> bool:
+    """Return whether `backend` has no usable server, and a server has recently become unreachable."""
+    unreachable = (each for each in backend.troubled if each.view.check.state is CheckState.UNREACHABLE)
+    recent = (each for each in unreachable if now < each.unreachable_since + MAX_UNREACHABLE_TIME)
+    if not any(each.view.is_down for each in recent):
+        return False
+    return not any(each.view.is_usable for each in backend.records)
 
 
 def is_substitute(server: ServerView) -> bool:

@@ -55,7 +55,8 @@ _NEEDS_NO_SERVER = re.compile(
 def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     """Yield the backup server of `proxy`, and the rules for both passes."""
     if listener.is_default:  # ``abortonclose`` would reject the half-closing clients of a healthy site
-        yield f"# wait_for_server: requests wait in the first {DEFAULT_WAIT} s of an outage."
+        yield f"# wait_for_server: requests wait in the first {DEFAULT_WAIT} s of an outage, or longer if"
+        yield "# the servers are unreachable."
         yield f"# The script then puts {WAIT_NAME} into MAINT. It recognizes this backup server by its ID."
     else:
         yield "# wait_for_server: a request waits for a server, but only while its client is connected."

@@ -19,11 +19,12 @@ from lb.haproxy.backend.waiting.listener import SHARED_LINES, Listener, limits_r
 from lb.haproxy.backend.waiting.passes import abort_option, backend_lines
 from lb.haproxy.config.parser import WAIT_NAME, Line, Section, unquoted
 from lb.haproxy.config.proxy import Proxy, proxies_of, seconds_of
-from lb.policy.plan import DEFAULT_WAIT
 from lb.policy.traffic.inputs import Affinity
 
 MAX_BACKLOG = 1000
 """The most connections of one backend that the kernel queues for the listener."""
+MAX_DEFAULT_WAIT = 20.0
+"""Seconds that one request waits by default, at most. Without the wait, its attempts to connect take 16 s."""
 _IF_EARLY_VERSION = ".if !version_atleast(3.0)"
 DEFAULTS_LINES = (
     "# wait_for_server: before HAProxy 3.0, frontends need this option to notice that a client has left.",
@@ -84,7 +85,7 @@ def plan_waiting(
     for proxy in proxies:
         name = proxy.section.name
         is_default = name in by_default and proxy.is_http and affinity_of(proxy) is Affinity.NONE
-        milliseconds = round((DEFAULT_WAIT if is_default else waits.get(name, 0.0)) * 1000)
+        milliseconds = round((MAX_DEFAULT_WAIT if is_default else waits.get(name, 0.0)) * 1000)
         has_own_wait = milliseconds > 0 and not is_default
         cancelling_lines = _cancel_abort_option(proxy) if has_setting and not has_own_wait else ()
         frontends = [each for each in all_frontends if _can_route(each, name)]

@@ -11,6 +11,8 @@ local LISTENER_SLOTS = 1000000000 -- the maxconn of the backup server that leads
 local ID_HEADER = "X-Gossip-Wait" -- a key in the listener's table, a comma, and the sticky cookie's server
 local DEFAULT_SERVER_ID = 2147483646 -- of the backup server, in a backend that waits by default
 local DEFAULT_WAIT_MS, OUTAGE_POLL_MS = 15000, 500
+local CUT_OFF_WAIT_MS = 30000 -- replaces DEFAULT_WAIT_MS if the servers are unreachable
+local CUT_OFF_SLOTS = LISTENER_SLOTS - 1 -- gossip-lb reports such an outage with this maxconn
 local DEFAULT_MAX_LOAD = 0.75 -- the share of maxconn above which a request waits only with wait_for_server
 local ALL = "*" -- counts the requests of all backends
 
@@ -264,22 +266,27 @@ local function backends_that_wait_by_default()
         if backup and backup:get_stats().sid == DEFAULT_SERVER_ID then
             waits_by_default[name] = true
             -- Requests do not wait until this worker has seen a usable server, so a reload prolongs no wait.
-            table.insert(found, { proxy = proxy, backup = backup, is_open = true, closes_at = 0 })
+            table.insert(found, { proxy = proxy, backup = backup, is_open = true, served_at = -math.huge })
         end
     end
     return found
 end
 
--- Keep the backup server ready only until DEFAULT_WAIT_MS into an outage. MAINT also ends the current waits.
+-- Keep the backup server ready only in the first seconds of an outage. MAINT also ends the current waits.
 local function follow_outage(backend)
+    local is_cut_off = backend.backup:get_maxconn() == CUT_OFF_SLOTS
+    local closes_at = backend.served_at + OUTAGE_POLL_MS + (is_cut_off and CUT_OFF_WAIT_MS or DEFAULT_WAIT_MS)
     if backend.proxy:get_stats().act > 0 then
-        backend.closes_at = now_ms() + DEFAULT_WAIT_MS + OUTAGE_POLL_MS
+        backend.served_at = now_ms()
+        if is_cut_off then
+            backend.backup:set_maxconn(tostring(LISTENER_SLOTS))
+        end
         if not backend.is_open then
             backend.backup:set_ready()
             backend.is_open = true
         end
     -- An old worker needs its backup server, which leads to the new worker.
-    elseif backend.is_open and now_ms() >= backend.closes_at and core.get_info().Stopping == 0 then
+    elseif backend.is_open and now_ms() >= closes_at and core.get_info().Stopping == 0 then
         backend.backup:set_maint()
         backend.is_open = false
     end

@@ -54,6 +54,11 @@ LISTENER_SLOTS = 1_000_000_000
 
 A fetch gives -1 if it counts a server without a limit.
 """
+CUT_OFF_SLOTS = LISTENER_SLOTS - 1
+"""The ``maxconn`` with which gossip-lb tells the script that the servers are unreachable.
+
+The script cannot read their health checks itself: in HAProxy 2.6, it misses servers added at runtime.
+"""
 NO_USABLE_SERVER = f"{{ nbsrv le 1 }} {{ be_conn_free gt {LISTENER_SLOTS // 2} }}"  # the last two rows
 NO_SERVER_DRAINS = f"connslots 0:{LISTENER_SLOTS + 1}"  # the last row; without braces, to fit an ``acl`` line
 WILL_WAIT = "{ var(txn.lb_will_wait) -m found }"  # a first pass that has found no usable server

@@ -3,17 +3,22 @@
 import socket
 
 import pytest
+import trio
 from msgspec.structs import replace
 
+from lb.haproxy.api.client import HAProxy
+from lb.haproxy.backend.waiting.script import CUT_OFF_SLOTS, LISTENER_SLOTS
 from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.process.master_process import version_of
 from lb.policy.plan import DEFAULT_WAIT
+from lb.policy.traffic.busy import MAX_UNREACHABLE_TIME
 from tests.integration.lb.haproxy.waiting_site import WaitingSite
 from tests.support.waiting import TIMEOUT, eventually
 
 pytestmark = pytest.mark.haproxy
 
 WINDOW = f"OUTAGE_POLL_MS = {DEFAULT_WAIT * 1000},"
+CUT_OFF_WINDOW = f"CUT_OFF_WAIT_MS = {MAX_UNREACHABLE_TIME * 1000:.0f} "
 PAUSE = "core.msleep(OUTAGE_POLL_MS)"
 POLLED = "the script has polled all backends"
 
@@ -78,6 +83,22 @@ def test_long_outage_ends_the_waits_and_shows_the_backend_as_down(site):
     arrivals = site.row(WAIT_NAME)["stot"]
     assert site.send().result().status == 503
     assert site.row(WAIT_NAME)["stot"] == arrivals
+
+
+def test_outage_of_unreachable_servers_has_its_own_time_until_they_recover(site):
+    assert CUT_OFF_WINDOW in site.script
+    site.script = site.script.replace(CUT_OFF_WINDOW, "CUT_OFF_WAIT_MS = 0 ")
+    start(site, outage_ms=TIMEOUT * 2000)
+    site.crash()
+
+    def is_down_after_report():
+        trio.run(HAProxy(site.files.sockets).runtime.set_listener_slots, ["web"], CUT_OFF_SLOTS)
+        return site.row("BACKEND")["status"] == "DOWN"
+
+    eventually(is_down_after_report, what=site.log.read_text)
+    site.applications["a"].start()
+    eventually(lambda: site.row(WAIT_NAME)["slim"] == str(LISTENER_SLOTS))
+    assert site.after_waiting(site.send).status == 200
 
 
 def test_backend_that_has_never_had_a_server_does_not_wait(site):

@@ -14,6 +14,7 @@ from tests.unit.properties.models import BOTH, given_choices
 
 SLOW, SLOW_DOWN = row("UP 1/2", "L7TOUT"), row("DOWN", "L7TOUT")
 UNREACHABLE, NO_ROUTE = row("UP 1/2", "L4TOUT"), row("UP 1/2", "L4CON", last_chk="No route to host")
+CUT_OFF = row("DOWN", "L4TOUT")
 HEALTHY = row("UP", "L7OK")
 REFUSED = row("DOWN", "L4CON", last_chk="Connection refused")
 
@@ -27,13 +28,18 @@ def counted(state, waiting, served):
     return {A: replace(view, requests=waiting, responses=served, attempts=AttemptCounters(waiting + served))}
 
 
-def kept_after(*samples, waits=(), **rules):
-    rates, decisions = ErrorRates(), Balancer(2, waits=dict.fromkeys(waits, 10.0)).decisions.snapshot
+def kept_after(*samples, **settings):
+    return actions_after(*samples, **settings).to_mark_up
+
+
+def actions_after(*samples, waits=(), by_default=(), **rules):
+    balancer = Balancer(2, waits=dict.fromkeys(waits, 10.0), waiting_by_default=frozenset(by_default))
+    rates, decisions = ErrorRates(), balancer.decisions.snapshot
     judge, membership = Judge(rates), Membership(lambda _: False, lambda _: False, 0.0, 1.0)
     for now, sample in enumerate(samples):
         rates.observe(WorkerView(None, now, sample))
         judge.observe(sample, decisions, {"web": BackendRules(**rules)}, membership, now)
-    return judge.decide(ProbeResults()).to_mark_up
+    return judge.decide(ProbeResults())
 
 
 @pytest.mark.parametrize(
@@ -62,11 +68,27 @@ def test_only_the_last_servers_of_a_backend_survive_timeouts(rows, kept):
     assert kept_after(in_http_mode(HEALTHY, HEALTHY), in_http_mode(*rows)) == kept
 
 
+@pytest.mark.parametrize(("state", "kept"), [(SLOW, [A]), (SLOW_DOWN, [A]), (UNREACHABLE, []), (CUT_OFF, [])])
+@pytest.mark.parametrize("setting", ["waits", "by_default"])
+def test_requests_that_can_wait_are_not_sent_to_an_unreachable_last_server(state, kept, setting):
+    assert kept_after(in_http_mode(HEALTHY), in_http_mode(state), **{setting: ["web"]}) == kept
+
+
 @pytest.mark.parametrize(
-    ("state", "kept"), [(SLOW, [A]), (SLOW_DOWN, [A]), (UNREACHABLE, []), (row("DOWN", "L4TOUT"), [])]
+    ("rows", "seconds", "cut_off"),
+    [
+        pytest.param((CUT_OFF, CUT_OFF), 1, ["web"], id="all are cut off"),
+        pytest.param((CUT_OFF, REFUSED), 1, ["web"], id="the last one is cut off"),
+        pytest.param((CUT_OFF, CUT_OFF), int(MAX_UNREACHABLE_TIME) + 1, [], id="they have long been cut off"),
+        pytest.param((CUT_OFF, HEALTHY), 1, [], id="one is cut off"),
+        pytest.param((REFUSED, REFUSED), 1, [], id="all have crashed"),
+        pytest.param((row("MAINT", "L4TOUT"), REFUSED), 1, [], id="it would not return"),
+    ],
 )
-def test_requests_that_can_wait_are_not_sent_to_an_unreachable_last_server(state, kept):
-    assert kept_after(in_http_mode(HEALTHY), in_http_mode(state), waits=["web"]) == kept
+def test_the_default_wait_is_prolonged_if_the_last_servers_are_unreachable(rows, seconds, cut_off):
+    samples = [in_http_mode(HEALTHY, HEALTHY), *[in_http_mode(*rows)] * seconds]
+    assert actions_after(*samples, by_default=["web"]).cut_off == cut_off
+    assert actions_after(*samples, waits=["web"]).cut_off == []
 
 
 @pytest.mark.parametrize(
