@@ -32,7 +32,7 @@ PROMISES = {
         ("tried again after 10, 20 and 40 s", "lb.policy.traffic.ejection:BACKOFF.initial", 10),
         ("and then every minute", "lb.policy.traffic.ejection:BACKOFF.maximum", 60),
         ("hangs for a minute", "lb.haproxy.failover.watchdog:HEARTBEAT_TIMEOUT", 60),
-        ("unable even to connect for 30 s", "lb.policy.traffic.busy:MAX_UNREACHABLE_TIME", 30),
+        ("they are kept for 30 s", "lb.policy.traffic.busy:MAX_UNREACHABLE_TIME", 30),
         ("if there are more than 250", "lb.haproxy.api.deletion:MAX_KEPT", 250),
         ("has lasted for more than 5 s", "lb.policy.server_set:WARN_AFTER", 5),
         ("After 5 minutes, the dead servers", "lb.policy.partition:RECENT_FAILURE_TIME", 300),
@@ -109,6 +109,9 @@ PROMISES = {
     ],
     "howto/wait-for-server.md": [
         ("within 3.5 s of a leave", "lb.policy.rules:STOP_TIME", 3.5),
+        ("the first 15 s", "lb.policy.plan:DEFAULT_WAIT", 15),
+        ("that time is 30 s", "lb.policy.traffic.busy:MAX_UNREACHABLE_TIME", 30),
+        ("more than 20 s", "lb.haproxy.backend.waiting.plan:MAX_DEFAULT_WAIT", 20),
     ],
 }
 """For each page below docs/: its words, the constant, and the value in seconds, bytes or items."""

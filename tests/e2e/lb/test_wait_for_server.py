@@ -135,6 +135,8 @@ def test_a_request_waits_until_the_application_of_a_returning_member_listens(sit
 
 def test_a_start_restores_a_deleted_script(site):
     balancer = site.add_balancer(WAITING)
+    # If gossip-lb were killed before it has recorded its HAProxy, that process would outlive the test.
+    eventually(lambda: "haproxy supervised" in balancer.log())
     balancer.kill_daemon()
     balancer.kill_haproxy()
     (balancer.folder / COPY_NAME).unlink()
