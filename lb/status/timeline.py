@@ -1,25 +1,21 @@
 """Records what has happened to servers and backends, and logs when clients get errors.
 
 The timeline follows the poll that the daemon runs anyway.
-
-`Outages` notices, without I/O, when the clients of a backend begin and cease to get errors.
 """
 
 import logging
 import math
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from enum import Enum, auto
-from typing import NamedTuple
+from collections.abc import Awaitable, Callable, Sequence
 
 import trio
-from msgspec import Struct
 
 from gossip.settings.duration import Seconds
 from lb.controller import Controller
 from lb.haproxy.api.observer import WorkerObserver
 from lb.policy.decision import PlanStep
 from lb.policy.view import Servers, WorkerView
-from lb.status.backends import ERROR_TAIL, BackendHealth
+from lb.status.backends import BackendHealth
+from lb.status.outages import OutageEvent, OutageKind, Outages
 from lb.status.recent_changes import ChangeHistory
 from lb.status.server_history import MAX_SERVER_EVENTS, ServerEvent, ServerHistory, ServerState
 from lb.system.offload import offload
@@ -28,85 +24,6 @@ log = logging.getLogger("lb")
 
 OUTAGE_CHECK_INTERVAL = 0.9
 """Minimum seconds between two checks for outages. It is just below the interval of an idle poll."""
-
-CONFIRMATION_TIME = 0.5
-"""Seconds for which an outage must last before it is reported.
-
-HAProxy sends a maintenance page a moment before gossip-lb knows that the reload has succeeded.
-"""
-RECOVERY_TIME = 5.0
-"""Seconds for which a backend must work before its outage ends. A rate near the threshold is one outage."""
-
-
-class OutageKind(Enum):
-    """What has happened to a backend."""
-
-    NO_SERVER = auto()
-    ERRORS = auto()
-    ENDED = auto()
-
-
-class OutageEvent(NamedTuple):
-    """An outage of `backend` has begun, changed its kind, or ended. It began at `since`."""
-
-    kind: OutageKind
-    backend: BackendHealth
-    since: float
-
-
-class _Outage(Struct):
-    since: float
-    seen_at: float
-    no_server_at: float = -math.inf  # when the backend was last seen without a server
-    reported: OutageKind | None = None
-
-
-class Outages:
-    """The outages in progress. Times are in seconds on the monotonic clock."""
-
-    def __init__(self) -> None:
-        self._outages: dict[str, _Outage] = {}
-        self._have_served: set[str] = set()
-
-    def since(self, backend: str) -> float | None:
-        """Return when the outage of `backend` began, or None if it has none."""
-        outage = self._outages.get(backend)
-        return None if outage is None else outage.since
-
-    def observe(self, backends: Iterable[BackendHealth], now: float) -> list[OutageEvent]:
-        """Record the health of `backends`, and return each outage that has begun, changed or ended."""
-        return [event for backend in backends if (event := self._update(backend, now)) is not None]
-
-    def _update(self, backend: BackendHealth, now: float) -> OutageEvent | None:
-        if backend.serving:
-            self._have_served.add(backend.name)
-        kind = self._kind_of(backend)
-        if kind is None:
-            return self._recover(backend, now)
-        outage = self._outages.setdefault(backend.name, _Outage(now, now))
-        outage.seen_at = now
-        if kind is OutageKind.NO_SERVER:
-            outage.no_server_at = now
-        if kind is outage.reported or now < outage.since + CONFIRMATION_TIME:
-            return None
-        if outage.reported is OutageKind.NO_SERVER and now < outage.no_server_at + ERROR_TAIL:
-            return None  # the recent errors may all be from the time without a server
-        outage.reported = kind
-        return OutageEvent(kind, backend, outage.since)
-
-    def _recover(self, backend: BackendHealth, now: float) -> OutageEvent | None:
-        outage = self._outages.get(backend.name)
-        if outage is None or (outage.reported and now < outage.seen_at + RECOVERY_TIME):
-            return None
-        del self._outages[backend.name]
-        return OutageEvent(OutageKind.ENDED, backend, outage.since) if outage.reported else None
-
-    def _kind_of(self, backend: BackendHealth) -> OutageKind | None:
-        # A new backend that waits for its first server has no outage, until clients get errors.
-        is_needed = backend.name in self._have_served or backend.is_failing
-        if backend.is_unserved and is_needed:
-            return OutageKind.NO_SERVER
-        return OutageKind.ERRORS if backend.is_failing or backend.failing else None
 
 
 class Timeline:

@@ -1,12 +1,12 @@
 """Chooses the fact that the first line of the status adds to its severity. No I/O.
 
 The largest difference or change is the one that concerns the most responses per second. A host that is lost,
-hangs or keeps crashing concerns its whole share of the backend's responses. Improvements are left out, and so
-is whatever the headline already says.
+hangs or keeps crashing concerns its whole share of the backend's responses. An outage that has just ended
+concerns all of them. Improvements are left out, and so is whatever the headline already says.
 """
 
 from collections import Counter
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -31,6 +31,7 @@ from lb.status.model import (
     TrafficChangeRow,
     TrafficRow,
 )
+from lb.status.outages import Outage
 from lb.status.traffic_text import age_text
 
 MIN_STEADY_RATE = 2.0
@@ -39,6 +40,8 @@ NEARLY_AS_LARGE = 0.8
 """Candidates of at least this share of the largest size count as equal."""
 LONG_DEPLOY = 120.0
 """Seconds after which an unfinished deploy is named."""
+RECENT_OUTAGE = 60.0
+"""Seconds for which an outage is named after its end."""
 _ACTIVE_PHASES = (Phase.DRAINING, Phase.RUNNING, Phase.CHECKING)
 
 
@@ -51,10 +54,20 @@ class _Candidate(NamedTuple):
 
 
 def with_highlight(
-    status: BalancerStatus, poll: AssessedPoll, hung: Container[ServerKey], now: float
+    status: BalancerStatus,
+    poll: AssessedPoll,
+    hung: Container[ServerKey],
+    outages: Mapping[str, Outage],
+    now: float,
 ) -> BalancerStatus:
     """Add the highlight to `status`, and mark the facts that are stated. `now` is in seconds since 1970."""
-    candidates = [*_hosts(status, poll, hung, now), *_differences(status), *_changes(status, now)]
+    lost = list(_lost_hosts(status, hung, now))
+    candidates = [
+        *_outages(status, outages, {backend for backend, _ in lost}, poll.now),
+        *_hosts(status, poll, lost),
+        *_differences(status),
+        *_changes(status, now),
+    ]
     if status.caveat or not candidates:
         chosen = _Candidate(status.caveat or _long_deploy(status, now))
     else:
@@ -104,13 +117,41 @@ def _long_deploy(status: BalancerStatus, now: float) -> str:
     return ""
 
 
+def _outages(
+    status: BalancerStatus, outages: Mapping[str, Outage], with_lost_host: Container[str], now: float
+) -> Iterator[_Candidate]:
+    """Yield the outages that have just ended. `now` is on the monotonic clock."""
+    for backend in status.backends:
+        outage, row = outages.get(backend.name), backend.recent_traffic
+        if outage is None or row is None or backend.severity is Severity.CRITICAL:
+            continue
+        # A lost host says more than the errors that it has caused.
+        are_errors_news = _is_news(backend.severity, Measure.ERRORS) and backend.name not in with_lost_host
+        if now < outage.no_server_at + RECENT_OUTAGE:
+            text = f"{backend.name} had no server in rotation {duration_text(now - outage.no_server_at)} ago"
+            if outage.has_failed_requests:
+                text += ", and requests failed"
+        elif outage.has_failed_requests and are_errors_news and now < outage.seen_at + RECENT_OUTAGE:
+            age = duration_text(now - outage.since)
+            text = f"{backend.name} has just recovered from failing requests (began {age} ago)"
+        else:
+            continue
+        yield _Candidate(text, _peak_rate(row))
+
+
+def _peak_rate(row: TrafficRow) -> float:
+    """Return the highest known responses per second. The traffic may have fallen since an overload."""
+    changes = (each for each in row.changes if each.measure == Measure.TRAFFIC)
+    return max([row.per_second, *(max(each.before, each.after) for each in changes)])
+
+
 def _hosts(
-    status: BalancerStatus, poll: AssessedPoll, hung: Container[ServerKey], now: float
+    status: BalancerStatus, poll: AssessedPoll, lost: Iterable[tuple[str, str]]
 ) -> Iterator[_Candidate]:
     """Yield the faults of single hosts that change no severity, because the other hosts serve."""
     flapping = (each for each in status.findings if each.kind == NoteKind.FLAPPING)
     faults = [(each.subject, _Candidate(each.text, fact=each)) for each in flapping]
-    faults += ((backend, _Candidate(text)) for backend, text in _lost_hosts(status, hung, now))
+    faults += ((backend, _Candidate(text)) for backend, text in lost)
     backends = {each.name: each for each in status.backends if each.severity is not Severity.CRITICAL}
     for name, each in backends.items():
         if each.severity is Severity.OK:  # otherwise the headline may say that requests pile up

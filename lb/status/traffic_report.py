@@ -1,6 +1,6 @@
 """Adds the facts about traffic and its history to the status, and words them for other hosts. No I/O."""
 
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -11,6 +11,7 @@ from lb.policy.error_rate import ErrorRates
 from lb.policy.plan import ServerKey
 from lb.policy.view import NO_BACKEND, ServerName, WorkerView
 from lb.status.model import BalancerStatus, Measure, TrafficRow
+from lb.status.outages import Outage
 from lb.status.traffic_facts import backend_traffic, server_traffic, traffic_without_backend
 from lb.status.traffic_highlight import with_highlight
 from lb.status.traffic_history import (
@@ -40,7 +41,12 @@ class TrafficReport:
         self.history.record({name: self._reading(name, poll) for name in (*backends, NO_BACKEND)}, now)
 
     def add_to(
-        self, status: BalancerStatus, poll: AssessedPoll, clock: WallClock, hung: Container[ServerKey] = ()
+        self,
+        status: BalancerStatus,
+        poll: AssessedPoll,
+        clock: WallClock,
+        hung: Container[ServerKey],
+        outages: Mapping[str, Outage],
     ) -> BalancerStatus:
         """Return `status` with the facts about its traffic. The `hung` servers are drained for that fault."""
 
@@ -75,7 +81,7 @@ class TrafficReport:
             ),
             without_backend=without_backend,
         )
-        return with_highlight(status, poll, hung, clock.now / MILLISECONDS)
+        return with_highlight(status, poll, hung, outages, clock.now / MILLISECONDS)
 
     def _reading(self, name: str, poll: AssessedPoll) -> Reading:
         if name == NO_BACKEND:

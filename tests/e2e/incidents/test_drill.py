@@ -270,6 +270,17 @@ def suspended_application(drill):
     drill.visit()
 
 
+@incident(r"^OK: [^;]*, but shop had no server in rotation \d+ s ago")
+def health_checks_have_just_timed_out(drill):
+    drill.start(hosts=0)
+    process = plain_server(drill["web-1"].start_agent())
+    eventually(lambda: drill.lb.status()["backends"][0]["serving"])
+    drill.visit(timeout=60).wait_for(20)
+    process.send_signal(signal.SIGSTOP)
+    eventually(lambda: "backend has no server in rotation" in drill.lb.log.read_text())
+    process.send_signal(signal.SIGCONT)
+
+
 @incident("web-2 went down . times")
 def crash_loop(drill):
     drill.start(hosts=1)

@@ -39,10 +39,10 @@ from lb.status.backends import SHARED_CAUSE, BackendJudge, shares
 from lb.status.certificates import DAY, certificate_report
 from lb.status.metrics import MAX_SERVER_SERIES, server_metrics
 from lb.status.model import FindingRow
+from lb.status.outages import OutageKind, Outages
 from lb.status.releases import releases_row
 from lb.status.server_history import MAX_SERVER_EVENTS, ServerHistory
 from lb.status.server_rows import drain_text
-from lb.status.timeline import OutageKind, Outages
 from tests.unit.lb.status.examples import health_of
 
 UP = ServerView(Traffic.ACTIVE, check=Check(CheckState.PASSED))
@@ -72,7 +72,7 @@ class Site:
         self.in_maintenance: set[str] = set()
         self.events: list[OutageKind] = []
         self._counts, self._total = [Responses()] * servers, Responses()
-        self._rates, self._outages = ErrorRates(), Outages()
+        self._rates, self.outages = ErrorRates(), Outages()
         self._judge = BackendJudge(self._rates)
         self.run(1)
 
@@ -98,7 +98,7 @@ class Site:
             self.backends = backends = self._judge.health(
                 ["api"], AssessedPoll(self._rates, view, self.now), self.in_maintenance, report=self.report
             )
-            self.events += [event.kind for event in self._outages.observe(backends, self.now)]
+            self.events += [event.kind for event in self.outages.observe(backends, self.now)]
         return headline(backends, [])
 
 
@@ -222,6 +222,26 @@ def test_servers_that_return_and_fail_requests_are_reported(errors):
     assert site.events == [OutageKind.NO_SERVER, OutageKind.ERRORS]
     site.run(25, (10, 0), (10, 0))
     assert site.events == [OutageKind.NO_SERVER, OutageKind.ERRORS, OutageKind.ENDED]
+
+
+@pytest.mark.parametrize(
+    ("server", "errors", "is_remembered"),
+    [(TIMED_OUT, 0, True), (TIMED_OUT, 10, True), (DRAINED, 0, False), (DRAINED, 10, True)],
+)
+def test_outage_is_remembered_after_its_end_unless_it_was_a_harmless_deploy(server, errors, is_remembered):
+    site = Site(1)
+    site.servers = [server]
+    site.run(5, unrouted=errors)
+    site.servers = [UP]
+    site.run(30, (10, 0))
+    remembered = [(each.no_server_at, each.has_failed_requests) for each in site.outages.latest.values()]
+    assert remembered == ([(6, errors > 0)] if is_remembered else [])
+
+
+def test_failing_canary_is_not_remembered_as_an_outage():
+    site = Site(2)
+    site.run(5, (99, 0), (1, 1))
+    assert (site.events, site.outages.latest) == ([OutageKind.ERRORS], {})
 
 
 def test_server_that_keeps_crashing_is_reported_once():

@@ -15,6 +15,7 @@ from lb.policy.error_rate import ErrorRates
 from lb.policy.view import AttemptCounters, ServerName, ServerView, Traffic, WorkerIdentity, WorkerView
 from lb.status.findings import flapping_findings
 from lb.status.model import BackendRow, ChangeRow, CommandStatus, Digests, HoldRow, ServerRow
+from lb.status.outages import Outage
 from lb.status.server_history import ServerEvent, ServerState
 from lb.status.traffic_report import TrafficReport, main_facts
 from tests.support.exchanges.model import BACKEND, FRONTEND, NO_ROUTE, Statistics
@@ -27,6 +28,7 @@ class Site:
         self.rates, self.now, self.pid, self.servers = ErrorRates(), 0, 1, list(servers)
         self.report, self.haproxy = TrafficReport(self.rates), Statistics()
         self.down, self.severity, self.holds = set(), Severity.OK, ()
+        self.outages = {}
         self.backend, self.rows, self.rest, self.hung = (
             {},
             {},
@@ -72,9 +74,8 @@ class Site:
             **texts,
             **rest | self.rest,
         )
-        return self.report.add_to(
-            status, AssessedPoll(self.rates, self.view, self.now), WallClock(self.now, self.now), self.hung
-        )
+        poll = AssessedPoll(self.rates, self.view, self.now)
+        return self.report.add_to(status, poll, WallClock(self.now, self.now), self.hung, self.outages)
 
     @property
     def web(self):
@@ -243,6 +244,49 @@ def test_first_line_names_the_largest_current_difference_or_change(after, text):
     assert re.sub(r" \(\d+ s ago\)$", "", site.status.highlight) == text
     change = text.removesuffix(" in web")
     assert not text or " ".join(format_status(site.status, site.now).split()).count(change) == 1
+
+
+NO_SERVER = Outage(140, 152, no_server_at=152)
+ERRORS = Outage(120, 155, has_failed_requests=True)
+
+
+@pytest.mark.parametrize("rate", [2, 30, 90])
+@pytest.mark.parametrize(
+    ("outage", "severity", "text"),
+    [
+        (NO_SERVER, "ok", "web had no server in rotation 9 s ago"),
+        (NO_SERVER, "warning", "web had no server in rotation 9 s ago"),
+        (NO_SERVER, "critical", ""),
+        (
+            replace(ERRORS, no_server_at=140),
+            "ok",
+            "web had no server in rotation 21 s ago, and requests failed",
+        ),
+        (ERRORS, "ok", "web has just recovered from failing requests (began 41 s ago)"),
+    ],
+)
+def test_first_line_names_an_outage_that_has_just_ended_instead_of_its_symptoms(rate, outage, severity, text):
+    site = Site()
+    site.run(100, ("a", 200, 30))
+    site.run(60, ("a", 200, rate, 1000))
+    site.outages, site.severity = {"web": outage}, Severity(severity)
+    assert any(each.startswith("response time rose") for each in site.changes)
+    assert site.status.highlight == text
+
+
+@pytest.mark.parametrize("outage", [NO_SERVER, ERRORS])
+def test_first_line_drops_an_outage_after_a_minute(outage):
+    site = Site()
+    site.outages, site.now = {"web": outage}, outage.seen_at + 59
+    assert site.status.highlight
+    site.now += 1
+    assert site.status.highlight == ""
+
+
+def test_first_line_names_a_lost_host_instead_of_the_errors_that_it_has_caused():
+    site = Site()
+    site.outages, site.now, site.rows["b"] = {"web": ERRORS}, 160, {"gossip": "failed"}
+    assert site.status.highlight == "the agent of b has failed"
 
 
 def test_first_line_names_a_slow_server_instead_of_the_mean_that_it_raises():
@@ -494,7 +538,7 @@ def test_only_the_20_worst_backends_have_samples_and_only_those_with_responses(w
     backends = (*(replace(web, name=str(n)) for n in range(worse_backends)), web)
     status = replace(site.status, backends=backends)
     status = site.report.add_to(
-        status, AssessedPoll(site.rates, site.view, site.now), WallClock(site.now, site.now)
+        status, AssessedPoll(site.rates, site.view, site.now), WallClock(site.now, site.now), (), {}
     )
     assert len(status.backends[-1].recent_traffic.history) == samples
 
