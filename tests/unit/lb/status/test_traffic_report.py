@@ -17,6 +17,7 @@ from lb.status.findings import flapping_findings
 from lb.status.model import BackendRow, ChangeRow, CommandStatus, Digests, HoldRow, ServerRow
 from lb.status.outages import Outage
 from lb.status.server_history import ServerEvent, ServerState
+from lb.status.traffic_highlight import with_highlight
 from lb.status.traffic_report import TrafficReport, main_facts
 from tests.support.exchanges.model import BACKEND, FRONTEND, NO_ROUTE, Statistics
 
@@ -281,6 +282,13 @@ def test_first_line_drops_an_outage_after_a_minute(outage):
     assert site.status.highlight
     site.now += 1
     assert site.status.highlight == ""
+
+
+def test_backend_whose_traffic_is_unknown_has_no_highlight():
+    site = Site()
+    status = replace(site.status, backends=(replace(site.status.backends[0], recent_traffic=None),))
+    poll = AssessedPoll(site.rates, site.view, 160)
+    assert with_highlight(status, poll, (), {"web": NO_SERVER}, 160) == status
 
 
 def test_first_line_names_a_lost_host_instead_of_the_errors_that_it_has_caused():
