@@ -27,6 +27,8 @@ MAX_NAMES = 3
 """Servers or hosts that one statement names. Further ones are only counted."""
 ERROR_TAIL = WINDOW + 3.0
 """Seconds after a cause of errors was last seen in which its errors may still count as recent responses."""
+SIMILAR_RATE_SHARE = 2 / 3
+"""Servers fail alike if the lowest error rate is at least this share of the highest."""
 SHARED_CAUSE = "all servers fail alike, so the cause is probably shared"
 
 
@@ -192,6 +194,8 @@ class BackendJudge:
         passed = [server.check for server in serving.values() if server.check.state is CheckState.PASSED]
         is_failing_now = is_http and self._track_failing(name, recent, poll.now)
         fail_alike = (is_failing_now or not serving) and _fail_alike(servers, failing)
+        requests = sum(each.view.requests for each in servers.values())
+        has_load = requests > 0 or recent.total > 0
         suspects = failing if failing and not fail_alike else servers.keys()
         return BackendHealth(
             name,
@@ -217,10 +221,10 @@ class BackendJudge:
             from_servers=backend.recent,
             sending_5xx=_names(key for key in suspects if self._rates.has_sent_5xx(key, poll.now)),
             has_sent_5xx=self._rates.has_sent_5xx(name, poll.now),
-            requests=sum(each.view.requests for each in servers.values()),
+            requests=requests,
             waiting=sum(each.waiting for each in servers.values()),
             backlogged=_names(report.backlogs.keys() & servers.keys()),
-            times_out_during_drain=bool(drained) and _times_out_during_drain(servers),
+            times_out_during_drain=bool(drained) and has_load and _times_out_during_drain(servers),
         )
 
     def _track_failing(self, backend: str, recent: Responses, now: float) -> bool:
@@ -253,7 +257,7 @@ def _fail_alike(servers: Assessments, failing: Set[ServerName]) -> bool:
         return len({(view.check.state, view.check.http_status) for view in views}) == 1
     rates = [each.recent.attempts.failure_rate for each in in_use.values()]
     # Similar rates can lie on both sides of the threshold for a failing server.
-    are_similar = min(rates) >= max(rates) / 2
+    are_similar = min(rates) >= SIMILAR_RATE_SHARE * max(rates)
     only_some_fail = 0 < len(in_use.keys() & failing) < len(in_use)
     return min(rates) > 0 and (are_similar or not only_some_fail)
 

@@ -48,6 +48,7 @@ from tests.unit.lb.status.examples import health_of
 UP = ServerView(Traffic.ACTIVE, check=Check(CheckState.PASSED))
 DOWN = ServerView(Traffic.DOWN, check=Check(CheckState.REFUSED, "Connection refused"))
 TIMED_OUT = ServerView(Traffic.DOWN, check=Check(CheckState.SLOW, code="L7TOUT"))
+OVERLOADED = replace(TIMED_OUT, requests=5)
 DRAINED = ServerView(Traffic.MAINTENANCE)
 REDIRECTING = ServerView(Traffic.ACTIVE, check=Check(CheckState.PASSED, http_status=301))
 SERVER = ServerName("api", "0")
@@ -152,6 +153,10 @@ def test_errors_on_all_servers_point_to_a_shared_cause():
     assert SHARED_CAUSE not in Site(2).run(5, (20, 1), (20, 10)).text
 
 
+def test_server_that_fails_twice_as_often_is_named():
+    assert Site(2).run(8, (100, 100), (100, 50)).text == "api: 75% of recent requests failed, at 0"
+
+
 def test_server_that_fails_a_little_less_often_is_not_taken_for_healthy():
     site = Site(3)
     text = site.run(5, (100, 59), (100, 49), (100, 69)).text
@@ -161,11 +166,12 @@ def test_server_that_fails_a_little_less_often_is_not_taken_for_healthy():
 @pytest.mark.parametrize(
     ("api", "is_named"),
     [
-        ([DRAINED, DRAINED, TIMED_OUT], True),
-        ([DRAINED, TIMED_OUT, UP], False),  # the load does not explain why only one server is slow
-        ([DRAINED, DOWN], False),
-        ([TIMED_OUT, TIMED_OUT], False),
-        ([replace(TIMED_OUT, traffic=Traffic.DRAINED), TIMED_OUT], False),  # drained because it hangs
+        ([DRAINED, DRAINED, OVERLOADED], True),
+        ([DRAINED, DRAINED, TIMED_OUT], False),  # without requests, the load explains nothing
+        ([DRAINED, OVERLOADED, UP], False),  # the load does not explain why only one server is slow
+        ([DRAINED, replace(DOWN, requests=5)], False),
+        ([OVERLOADED, OVERLOADED], False),
+        ([replace(TIMED_OUT, traffic=Traffic.DRAINED), OVERLOADED], False),  # drained because it hangs
         ([DRAINED], False),
     ],
 )
