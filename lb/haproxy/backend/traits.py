@@ -44,6 +44,7 @@ def read_rules(config: ParsedConfig | None, eject: Mapping[str, Eject]) -> dict[
             affinity=affinity_of(proxy),
             has_page_cookie=has_page_cookie(proxy),
             has_own_fallback=name in with_fallback,
+            requests_wait=waits_for_server(proxy),
             may_close_streams=_has_default_keepalive(proxy, is_generated=config.managed is None),
             connect_timeout=proxy.connect_timeout or 0.0,
             check_interval=proxy.check_interval,

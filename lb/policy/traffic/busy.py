@@ -68,10 +68,10 @@ class BusyServers:
     def __init__(self) -> None:
         self._episodes: dict[str, _Episode] = {}
 
-    def to_keep_up(self, backend: BackendRecord, now: float, *, requests_wait: bool) -> list[ServerName]:
+    def to_keep_up(self, backend: BackendRecord, now: float) -> list[ServerName]:
         """Take a poll of `backend`, and return the servers to mark UP now."""
         busy = [each for each in backend.troubled if _may_recover(each, now)]
-        if requests_wait:
+        if backend.rules.requests_wait:
             busy = [each for each in busy if each.view.check.state is CheckState.SLOW]
         are_last = bool(busy) and not any(is_substitute(each.view) for each in backend.records)
         if not are_last and not backend.excess_delay(EPISODE_DELAY):

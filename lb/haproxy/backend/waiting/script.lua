@@ -259,14 +259,25 @@ local function remove_last_header(txn, name, side)
     end
 end
 
+-- The state file tells a new worker since when each server is DOWN, so a reload does not change the wait.
+local function last_failure_time(proxy)
+    local latest = -math.huge
+    for _, server in pairs(proxy.servers) do
+        local stats = server:get_stats()
+        if stats.status:find("^DOWN") then
+            latest = math.max(latest, now_ms() - stats.lastchg * 1000)
+        end
+    end
+    return latest
+end
+
 local function backends_that_wait_by_default()
     local found = {}
     for name, proxy in pairs(core.backends) do
         local backup = proxy.servers["lb:wait"]
         if backup and backup:get_stats().sid == DEFAULT_SERVER_ID then
             waits_by_default[name] = true
-            -- Requests do not wait until this worker has seen a usable server, so a reload prolongs no wait.
-            table.insert(found, { proxy = proxy, backup = backup, is_open = true, served_at = -math.huge })
+            table.insert(found, { proxy = proxy, backup = backup, is_open = true, served_at = last_failure_time(proxy) })
         end
     end
     return found

@@ -7,6 +7,7 @@ import trio
 from msgspec.structs import replace
 
 from lb.haproxy.api.client import HAProxy
+from lb.haproxy.api.show_servers import COLUMNS
 from lb.haproxy.backend.waiting.script import CUT_OFF_SLOTS, LISTENER_SLOTS
 from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.process.master_process import version_of
@@ -116,6 +117,24 @@ def test_reload_does_not_restart_the_wait_but_a_recovery_does(site):
     site.ask("enable health web/a; enable server web/a")
     eventually(lambda: site.row(WAIT_NAME)["status"] != "MAINT")
     assert site.after_waiting(site.send).status == 200
+
+
+@pytest.mark.parametrize(("age", "is_recent"), [(0, True), (TIMEOUT * 3, False)])
+def test_reload_continues_the_wait_of_a_recent_outage(site, age, is_recent):
+    start(site, outage_ms=TIMEOUT * 2000)
+    site.crash()
+    version, _, *rows = site.ask("show servers state web").splitlines()
+    fields = next(row.split() for row in rows if row.split()[3] == "a")
+    fields[COLUMNS.index("srv_time_since_last_change")] = str(int(age))
+    site.files.sockets.state_file.write_text(f"{version}\n{' '.join(fields)}\n")
+    site.reload(["a"])
+    if not is_recent:
+        expect_down(site)
+        return
+    pending = site.send()
+    site.expect_waiting(1)
+    site.applications["a"].start()
+    assert pending.result().status == 200
 
 
 def test_old_worker_keeps_its_way_to_the_new_worker(site):

@@ -32,9 +32,8 @@ def kept_after(*samples, **settings):
     return actions_after(*samples, **settings).to_mark_up
 
 
-def actions_after(*samples, waits=(), by_default=(), **rules):
-    balancer = Balancer(2, waits=dict.fromkeys(waits, 10.0), waiting_by_default=frozenset(by_default))
-    rates, decisions = ErrorRates(), balancer.decisions.snapshot
+def actions_after(*samples, by_default=(), **rules):
+    rates, decisions = ErrorRates(), Balancer(2, waiting_by_default=frozenset(by_default)).decisions.snapshot
     judge, membership = Judge(rates), Membership(lambda _: False, lambda _: False, 0.0, 1.0)
     for now, sample in enumerate(samples):
         rates.observe(WorkerView(None, now, sample))
@@ -69,9 +68,12 @@ def test_only_the_last_servers_of_a_backend_survive_timeouts(rows, kept):
 
 
 @pytest.mark.parametrize(("state", "kept"), [(SLOW, [A]), (SLOW_DOWN, [A]), (UNREACHABLE, []), (CUT_OFF, [])])
-@pytest.mark.parametrize("setting", ["waits", "by_default"])
-def test_requests_that_can_wait_are_not_sent_to_an_unreachable_last_server(state, kept, setting):
-    assert kept_after(in_http_mode(HEALTHY), in_http_mode(state), **{setting: ["web"]}) == kept
+def test_requests_that_can_wait_are_not_sent_to_an_unreachable_last_server(state, kept):
+    assert kept_after(in_http_mode(HEALTHY), in_http_mode(state), requests_wait=True) == kept
+
+
+def test_an_unreachable_last_server_is_kept_until_haproxy_has_loaded_the_default_wait():
+    assert kept_after(in_http_mode(HEALTHY), in_http_mode(UNREACHABLE), by_default=["web"]) == [A]
 
 
 @pytest.mark.parametrize(
@@ -87,8 +89,8 @@ def test_requests_that_can_wait_are_not_sent_to_an_unreachable_last_server(state
 )
 def test_the_default_wait_is_prolonged_if_the_last_servers_are_unreachable(rows, seconds, cut_off):
     samples = [in_http_mode(HEALTHY, HEALTHY), *[in_http_mode(*rows)] * seconds]
-    assert actions_after(*samples, by_default=["web"]).cut_off == cut_off
-    assert actions_after(*samples, waits=["web"]).cut_off == []
+    assert actions_after(*samples, by_default=["web"], requests_wait=True).cut_off == cut_off
+    assert actions_after(*samples, requests_wait=True).cut_off == []
 
 
 @pytest.mark.parametrize(
@@ -159,7 +161,7 @@ def test_timeouts_alone_never_empty_a_backend(a, b, seconds, waits):
     else:
         kept_states = {"slow"} if waits or seconds > 30 else {"slow", "unreachable"}
     samples = [in_http_mode(HEALTHY, HEALTHY), *[in_http_mode(STATES[a], STATES[b])] * seconds]
-    kept = kept_after(*samples, waits=["web"] if waits else ())
+    kept = kept_after(*samples, requests_wait=waits)
     assert kept == [name for name, state in ((A, a), (B, b)) if state in kept_states]
 
 
