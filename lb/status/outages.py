@@ -41,7 +41,7 @@ class Outage(Struct):
     since: float
     seen_at: float
     is_planned: bool = False  # it began with all servers drained, as in a deploy of the only host
-    has_failed_requests: bool = False  # of the whole backend, not only at one server
+    failed_at: float = -math.inf  # when the whole backend, and not only one server, was last seen failing
     no_server_at: float = -math.inf  # when the backend was last seen without a server
     reported: OutageKind | None = None
 
@@ -76,7 +76,8 @@ class Outages:
         is_drained = 0 < backend.drained == backend.servers
         outage = self._outages.setdefault(backend.name, Outage(now, now, is_planned=is_drained))
         outage.seen_at = now
-        outage.has_failed_requests |= backend.is_failing
+        if backend.is_failing:
+            outage.failed_at = now
         if kind is OutageKind.NO_SERVER:
             outage.no_server_at = now
         if now < outage.since + CONFIRMATION_TIME:

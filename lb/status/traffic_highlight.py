@@ -127,13 +127,13 @@ def _outages(
             continue
         # A lost host says more than the errors that it has caused.
         are_errors_news = _is_news(backend.severity, Measure.ERRORS) and backend.name not in with_lost_host
+        has_failed_requests = now < outage.failed_at + RECENT_OUTAGE
         if now < outage.no_server_at + RECENT_OUTAGE:
             text = f"{backend.name} had no server in rotation {duration_text(now - outage.no_server_at)} ago"
-            if outage.has_failed_requests:
+            if has_failed_requests:
                 text += ", and requests failed"
-        elif outage.has_failed_requests and are_errors_news and now < outage.seen_at + RECENT_OUTAGE:
-            age = duration_text(now - outage.since)
-            text = f"{backend.name} has just recovered from failing requests (began {age} ago)"
+        elif has_failed_requests and are_errors_news:
+            text = f"{backend.name} has just recovered from failing requests"
         else:
             continue
         yield _Candidate(text, _peak_rate(row))

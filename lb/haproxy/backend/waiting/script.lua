@@ -262,6 +262,9 @@ end
 -- The state file tells a new worker since when each server is DOWN, so a reload does not change the wait.
 local function last_failure_time(proxy)
     local latest = -math.huge
+    if proxy:get_stats().act > 0 then
+        return latest -- HAProxy 2.6 refuses to delete a server that a script has read
+    end
     for _, server in pairs(proxy.servers) do
         local stats = server:get_stats()
         if stats.status:find("^DOWN") then

@@ -137,6 +137,12 @@ def test_reload_continues_the_wait_of_a_recent_outage(site, age, is_recent):
     assert pending.result().status == 200
 
 
+def test_script_lets_haproxy_delete_a_configured_server(site):
+    start(site, servers=("a", "b"))
+    site.ask("set server web/a state maint")
+    eventually(lambda: "deleted" in site.ask("del server web/a"), what=lambda: site.ask("del server web/a"))
+
+
 def test_old_worker_keeps_its_way_to_the_new_worker(site):
     start(site, outage_ms=1000)
     client = site.connect()

@@ -242,7 +242,7 @@ def test_outage_is_remembered_after_its_end_unless_it_was_a_harmless_deploy(serv
     site.servers = [UP]
     site.run(30, (10, 0))
     assert site.outages.since("api") is None
-    remembered = [(each.no_server_at, each.has_failed_requests) for each in site.outages.latest.values()]
+    remembered = [(each.no_server_at, each.failed_at > 0) for each in site.outages.latest.values()]
     assert remembered == ([(6, errors > 0)] if is_remembered else [])
 
 

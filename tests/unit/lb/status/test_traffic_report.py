@@ -248,7 +248,7 @@ def test_first_line_names_the_largest_current_difference_or_change(after, text):
 
 
 NO_SERVER = Outage(140, 152, no_server_at=152)
-ERRORS = Outage(120, 155, has_failed_requests=True)
+ERRORS = Outage(120, 155, failed_at=155)
 
 
 @pytest.mark.parametrize("rate", [2, 30, 90])
@@ -263,7 +263,8 @@ ERRORS = Outage(120, 155, has_failed_requests=True)
             "ok",
             "web had no server in rotation 21 s ago, and requests failed",
         ),
-        (ERRORS, "ok", "web has just recovered from failing requests (began 41 s ago)"),
+        (ERRORS, "ok", "web has just recovered from failing requests"),
+        (replace(NO_SERVER, failed_at=10), "ok", "web had no server in rotation 9 s ago"),
     ],
 )
 def test_first_line_names_an_outage_that_has_just_ended_instead_of_its_symptoms(rate, outage, severity, text):
