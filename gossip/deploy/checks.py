@@ -1,4 +1,4 @@
-"""The local check of a command's services: the pages of ``--check``, the default check, or an open port.
+"""The local check of a command's services: the pages of ``--check`` and the default check, or an open port.
 
 The check asks a server directly. The load balancers say which Host to send, and which paths belong to other
 backends. The verdict on ``--check`` depends on nothing else but the server's responses and the flags.
@@ -81,9 +81,9 @@ class Checks:
 
     async def choose_default_checks(self) -> None:
         """Set `by_default` and `exempt`. The release that the command replaces must still be running."""
-        is_wanted = not self._options.check and default_check.PATH not in self._options.check_ignore
-        # A retry without --check requires that page too, but only if it has ever worked.
+        # A --check of that page is stricter. A retry without it requires the page only if it has ever worked.
         is_named = default_check.PATH in map(path_of, self._options.check)
+        is_wanted = not is_named and default_check.PATH not in self._options.check_ignore
         for target in self._steps.targets:
             needs_page = (is_wanted or is_named) and await self._needs_default_check(target)
             if needs_page and is_wanted:
@@ -148,9 +148,12 @@ class Checks:
         if not found and not is_role_without_port:
             self._steps.note_wait(f"{target.text} ({NOT_ADVERTISED})")
             return ProbeResult(NOT_ADVERTISED)
+        checks = self.paths_of(target)
+        if target in self.by_default:
+            checks = (*self._options.check, default_check.PATH)
         results = []
         for endpoint in found:
-            for check in self.paths_of(target):
+            for check in checks:
                 state = self._last_problems.get(target, f"no response from {host_port(*endpoint)} yet")
                 self._steps.note_wait(f"{target.text} to pass its check ({state})")
                 result = await self._probe_endpoint(target, endpoint, check, deadline)
@@ -167,7 +170,7 @@ class Checks:
     async def _probe_endpoint(
         self, target: Target, endpoint: Endpoint, check: str, deadline: float
     ) -> ProbeResult:
-        if target in self.by_default:
+        if target in self.by_default and check == default_check.PATH:
             return await self._probe_default(target, endpoint, deadline)
         skips = self._skips.get((target, host_in(check)), NO_SKIPS)
         headers, wait = self.headers.get(target, {}), deadline - self._host.now()
@@ -193,7 +196,7 @@ class Checks:
         covered = dict.fromkeys(page_report.coverage(page, needs_assets=needs_assets) for page in pages)
         if covered:
             self._steps.say(f"passed, covering {'; '.join(covered)}", target.text)
-        elif target in self.by_default:
+        if target in self.by_default:
             self._steps.say("passed: GET / returns a status below 500", target.text)
         for warning in page_report.no_asset_warnings(pages) if needs_assets else ():
             self._steps.warn(warning)

@@ -1,7 +1,7 @@
 """Decides which services get the default check: ``GET /`` must return a status below 500.
 
-A command without ``--check`` applies it to each HTTP service that met this condition before. Any other
-service is *exempt*, because a healthy site may lack such a page.
+A command applies it, in addition to any ``--check``, to each HTTP service that met this condition before. Any
+other service is *exempt*, because a healthy site may lack such a page.
 
 After a failed deploy, the running release shows nothing about the site. So a deploy notes the exempt services
 in its hold, and its retry checks all other services.

@@ -186,8 +186,7 @@ async def _wait_for_services(steps: Steps, checks: Checks, deadline: float) -> N
     if expects_hold and not _unchecked_hold((await steps.own.view()).me.tags, steps.targets):
         steps.warn("this container was not drained at its start, so it serves clients before its check")
     await checks.learn_requests()
-    has_predecessor = steps.options.replacement is not None and steps.options.replacement.old
-    if has_predecessor and not steps.options.check:
+    if steps.options.replacement is not None and steps.options.replacement.old:
         await checks.choose_default_checks()
     unready = list(steps.targets)
     while unready:

@@ -152,7 +152,7 @@ def deploy(*, command: Sequence[str], **flags: Any) -> int:  # noqa: ANN401
     COMMAND restarts or replaces the services. Hosts that deploy at the same time take turns. If COMMAND fails
     after it has replaced a service, or the new release is unhealthy, the service stays drained.
 
-    Without --check, GET / must return a status below 500 if it did so before COMMAND.
+    With or without --check, GET / must return a status below 500 if it did so before COMMAND.
     """
     require_linux()
     from gossip.deploy.deploy import deploy  # `gossip --help` must not pay for these imports

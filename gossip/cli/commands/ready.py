@@ -112,8 +112,8 @@ def admit(
     """Put a new container into rotation once it passes its check. The Compose 'update' script runs this.
 
     The tests and the exit codes are those of 'gossip ready'. NAME is a member, or SERVICE=ENDPOINT for a
-    labelled container. Without --check, GET / must return a status below 500 if it does so in the replaced
-    container.
+    labelled container. With or without --check, GET / must return a status below 500 if it does so in the
+    replaced container.
     """
     from gossip.drain.hold_query import Replacement
 

@@ -135,6 +135,18 @@ home_redirects = _with_home(redirect("https://www.example.org/"))
 home_always_fails = _with_home(Response(500))
 
 
+async def home_starts_late(request):
+    """Builds its home page for 2 s after the first request for it, while its other pages already work."""
+    if request.path != "/":
+        return shop(request, home="/shop/")
+    return page("") if time.monotonic() > _home_is_built_at() else Response(503)
+
+
+@cache
+def _home_is_built_at():
+    return time.monotonic() + 2
+
+
 async def links_with_prefix(request):
     """Like Gitea, whose ``ROOT_URL`` has the prefix that HAProxy strips."""
     return shop(request, links("/api/static"))

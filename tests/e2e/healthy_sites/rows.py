@@ -226,6 +226,10 @@ OTHERS = {
     "home-needs-password": Row(StandIn("home_needs_password"), **BELOW_ROOT),
     "home-redirects": Row(StandIn("home_redirects"), **BELOW_ROOT),
     "home-always-fails": Row(StandIn("home_always_fails"), is_exempt=True, **BELOW_ROOT),
+    "home-always-fails-at-rollback": Row(
+        StandIn("home_always_fails"), is_exempt=True, hardest=Case(Event.ROLLBACK), **BELOW_ROOT
+    ),
+    "home-starts-late": Row(StandIn("home_starts_late"), is_exempt=True, **BELOW_ROOT),
     "slow-page-with-prefix": Row(StandIn("slow_with_prefix"), is_quick=False, **STRIPPED),
     "cold-cache": Row(StandIn("fills_its_cache"), **WARMING),
     "gathered-uploads": Row(PLAIN, slow_traffic=gathered_uploads, **GATHERED),

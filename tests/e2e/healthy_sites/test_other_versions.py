@@ -53,6 +53,19 @@ def test_default_check_rejects_a_broken_release_and_its_retry(site, commit):
 
 
 @each_version
+def test_check_of_another_page_keeps_the_default_check(site, commit):
+    host, peer = start(site, commit, "plain", "plain")
+    deploy = "deploy", "--check=/healthz"
+    done = host.gossip(*deploy, "--up-timeout=3s", "--", RELEASE_SCRIPT, "broken")
+    assert done.returncode == 124, done.stderr
+    eventually(lambda: accepts_connections(host.address, APPLICATION_PORT))
+    done = host.gossip("admit", "--check=/healthz", f"--replaces={peer.name}")
+    assert (done.returncode, "add --check-ignore / " in done.stderr) == (1, True), done.stderr
+    done = host.gossip(*deploy, "--", RELEASE_SCRIPT, "v1")
+    assert (done.returncode, "GET / returns a status below 500" in done.stderr) == (0, True), done.stderr
+
+
+@each_version
 def test_only_this_load_balancer_can_tell_that_another_backend_has_the_files(site, commit):
     host, _ = start(site, commit, "without_files", "without_files", settings=ROUTES)
     done = host.gossip("deploy", *CHECK, "--up-timeout=2s" if commit else "--up-timeout=60s", "--", "true")

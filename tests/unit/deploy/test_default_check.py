@@ -1,4 +1,4 @@
-"""Without ``--check``, ``GET /`` must return a status below 500 if it did so before the command."""
+"""With or without ``--check``, ``GET /`` must return a status below 500 if it did so before the command."""
 
 import pytest
 
@@ -27,7 +27,7 @@ class Host(VirtualHost):
         release = self.releases[endpoint[0]]
         if release in (DOWN, MAPPED):
             return ProbeResult("nothing accepts connections", is_behind_nat=release == MAPPED)
-        if not check:
+        if check in ("", "/healthz"):
             return ProbeResult()
         if release == HUNG:
             await self.sleep(wait)
@@ -39,9 +39,9 @@ class Host(VirtualHost):
         self.on_command = lambda: self.releases.update({OWN: release})
         return self.run(deploy, hold_id=hold_id, up_timeout=1, **options)
 
-    def admits(self, *old, services=()):
+    def admits(self, *old, services=(), **options):
         try:
-            self.run(ready, *services, up_timeout=1, replacement=Replacement(old))
+            self.run(ready, *services, up_timeout=1, replacement=Replacement(old), **options)
         except RolloutError:
             return False
         return True
@@ -49,9 +49,10 @@ class Host(VirtualHost):
 
 @pytest.mark.parametrize("after", [200, 302, 404, 499, 500, 503, HUNG, NOT_HTTP])
 @pytest.mark.parametrize("before", [200, 302, 401, 404, 500, DOWN, HUNG, NOT_HTTP])
-def test_only_a_page_that_has_worked_must_still_work(before, after):
+@pytest.mark.parametrize("check", [(), ("/healthz",)])
+def test_only_a_page_that_has_worked_must_still_work(check, before, after):
     works = (200, 302, 401, 404, 499)
-    outcome = Host(before).install(after)
+    outcome = Host(before).install(after, check=check)
     assert outcome.drained == (("web",) if before in works and after not in works else ())
 
 
@@ -63,13 +64,26 @@ def test_rejection_names_the_flag_that_turns_the_check_off():
     assert Host(200).install(500, check_ignore=("/static/",)).exit_code == 124
 
 
-def test_explicit_check_replaces_the_default_check_and_asks_only_the_new_release():
+@pytest.mark.parametrize(
+    ("options", "requested"),
+    [
+        ({"check": ("/healthz",)}, ["/", "/healthz", "/"]),
+        ({"check": ("/healthz",), "check_ignore": ("/",)}, ["/healthz"]),
+        ({"check": ("/", "/healthz")}, ["/", "/", "/healthz"]),
+        ({"check": ("http://shop/",)}, ["/", "http://shop/"]),
+    ],
+)
+def test_default_check_follows_the_other_pages_unless_a_flag_names_its_page(options, requested):
     host = Host(200)
-    host.install(200, check=("/healthz",))
-    assert [check for _, check, _ in host.probes] == ["/healthz"]
+    assert host.install(200, **options).exit_code == 0
+    assert [check for _, check, _ in host.probes] == requested
 
 
-@pytest.mark.parametrize("first", [{}, {"check": ("/",)}])
+def test_default_check_does_not_weaken_another_page():
+    assert Host(200).install(404, check=("/shop/",)).exit_code == 124
+
+
+@pytest.mark.parametrize("first", [{}, {"check": ("/",)}, {"check": ("/healthz",)}])
 @pytest.mark.parametrize("broken", [500, DOWN])
 def test_every_retry_is_checked_until_a_release_passes(first, broken):
     host = Host(200)
@@ -157,6 +171,7 @@ def test_new_container_is_checked_if_the_replaced_container_has_the_page(old, is
     host = Host(500)
     host.others["old"], host.releases["10.0.1.1"] = MemberView("old", "alive", WEB, "10.0.1.1"), old
     assert (host.admits("old"), host.admits()) == (is_admitted, True)
+    assert host.admits("old", check=("/healthz",)) is is_admitted
     host.tags = {"svc.web": "80 10.0.1.1:80"}
     assert host.admits("web=10.0.1.1:80", services=[f"web={OWN}:80"]) is is_admitted
 

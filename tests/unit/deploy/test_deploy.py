@@ -342,7 +342,7 @@ def test_every_check_is_sent_with_the_headers_of_the_load_balancers_check(host):
     host.reports[Question.SERVERS] = replace(YES, check_headers=(("Host", "shop"),))
     host.broken, host.probe_warning = {"/b"}, "a redirect"
     outcome = host.run(check=("/a", "/b"))
-    assert host.probes[:2] == [(("10.0.0.1", 80), path, {"Host": "shop"}) for path in ("/a", "/b")]
+    assert host.probes[:3] == [(("10.0.0.1", 80), path, {"Host": "shop"}) for path in ("/", "/a", "/b")]
     assert (outcome.result, outcome.warnings) == (Result.UNHEALTHY, ("a redirect",))
 
 
@@ -351,7 +351,8 @@ def test_a_service_in_tcp_mode_gets_no_http_check_that_can_be_meant_for_another(
     host = VirtualHost(WEB | API)
     host.reports |= dict.fromkeys(in_tcp_mode, replace(YES, is_tcp=True))
     assert host.run(check=("/health",)).result is Result.OK
-    assert {(port, path) for (_, port), path, _ in host.probes} == {(80, "/health"), (81, path_for_api)}
+    requests = {(port, path) for (_, port), path, _ in host.probes}
+    assert requests - {(80, "/")} == {(80, "/health"), (81, path_for_api)}
 
 
 @pytest.mark.parametrize(("tags", "name"), [({"rel.web": "v1"}, "v1"), ({}, "the previous release")])
