@@ -266,4 +266,24 @@ LIKE_AN_OUTAGE = {
 }
 """The sites that the default wait or the default ejection could harm."""
 
-ROWS = REGRESSIONS | MANUAL | OTHERS | LIKE_AN_OUTAGE
+LIKE_A_LOST_PASSWORD = {
+    # The new login page must be public. The password closes the old one at /index.php/auth, which web gets.
+    "password-for-old-login": Row(
+        StandIn("external_login"),
+        routes='"*" = "web"\n"/auth" = "auth"',
+        backend='basic_auth = "ann:sesame"\nbasic_auth_paths = ["/auth"]',
+        other_backend="auth",
+        hardest=Case(Event.RELOAD),
+    ),
+    # While web announces maintenance, the shop gets only its webhooks. It keeps the password for its return.
+    "password-of-parked-backend": Row(
+        PLAIN,
+        routes='"*" = "web"\n"/webhooks" = "shop"',
+        tables='[lb.backend.shop]\nbasic_auth = "ann:sesame"\nbasic_auth_paths = ["/admin"]',
+        other_backend="shop",
+        hardest=Case(Event.RELOAD),
+    ),
+}
+"""The sites whose routes send a path of `basic_auth_paths` to a backend without a password, on purpose."""
+
+ROWS = REGRESSIONS | MANUAL | OTHERS | LIKE_AN_OUTAGE | LIKE_A_LOST_PASSWORD
