@@ -139,7 +139,7 @@ def test_soak_rejects_an_image_that_answers_500_behind_a_passing_check(shop: Sho
     before = shop.servers()
     shop.release("errors")
     with shop.load() as tally, pytest.raises(EngineError, match="not ready: "):
-        shop.site.update("web", "--check", "/healthz", "--soak", "30s")
+        shop.site.update("web", "--check", "/healthz", "--check-ignore", "/", "--soak", "30s")
     shop.assert_kept(before, REPLICAS)
     assert set(tally.failures) == {"status 500"}
 

@@ -19,7 +19,7 @@ MAX_IN_FLIGHT = 20
 BAD_RELEASES = {
     "crashes": ("--up-timeout=15s",),
     "never-starts": ("--up-timeout=15s",),
-    "answers-500": ("--soak=15s", "--check=/healthz"),
+    "answers-500": ("--soak=15s", "--check=/healthz", "--check-ignore=/"),
 }
 
 

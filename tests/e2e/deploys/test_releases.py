@@ -61,7 +61,7 @@ class Fleet:
 
     def _command(self, release):
         up_timeout = "8s" if release.startswith("crashes") else "120s"
-        flags = f"--release={release}", "--check=/healthz", f"--up-timeout={up_timeout}"
+        flags = f"--release={release}", "--check=/healthz", "--check-ignore=/", f"--up-timeout={up_timeout}"
         deploy = shlex.join([*OURS, "deploy", *flags, "--", RELEASE_SCRIPT, release])
         return f"set -- $SSH_CONNECTION; . {self.site.folder}/$3.env; {deploy}"
 

@@ -13,7 +13,7 @@ def test_restarted_agent_does_not_report_the_deploy_as_failed(site):
     host, _ = site.add_hosts(2)
     site.wait_until_idle()
     host.inject("none")  # logs each request for a page
-    deploy = host.deploy("v2", "--check", "/16")
+    deploy = host.deploy("v2", "--check", "/16", "--check-ignore", "/")
     eventually(host.faulty_requests, what=lambda: host.deploy_log("v2"))
     host.restart_daemon()
 

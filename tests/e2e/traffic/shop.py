@@ -93,8 +93,8 @@ class Shop:
             member.kill_daemon()
 
     def start_rollout(self, release: str, *options: str) -> list[forked.Process]:
-        """Start `gossip deploy` on all hosts at once."""
-        flags = f"--release={release}", "--check=/healthz", *options
+        """Start `gossip deploy` on all hosts at once. Only the soak can notice a broken page."""
+        flags = f"--release={release}", "--check=/healthz", "--check-ignore=/", *options
         return [host.deploy(release, *flags) for host in self.site.hosts]
 
     def reached(self, release: str) -> list[Host]:

@@ -29,7 +29,7 @@ listen = ["{{address}}:{HTTPS_PORT}"]
 [lb.routes]
 "{HOST_NAME}" = "web"
 """
-DEPLOY = ("--check=/healthz", "--soak=10s", "--up-timeout=30s")
+DEPLOY = ("--check=/healthz", "--check-ignore=/", "--soak=10s", "--up-timeout=30s")
 
 
 def start(site: Site, hosts: int, program=BALANCER, **env: str) -> Balancer:
