@@ -38,7 +38,7 @@ def normal_level(level: str) -> str:
 def key_text(text: str) -> str:
     """Validate a gossip key and remove the line breaks that base64 tools insert. Go ignores them too."""
     text = "".join(text.split())
-    if text and text != NO_KEY:
+    if text != NO_KEY:
         decode_key(text)
     return text
 

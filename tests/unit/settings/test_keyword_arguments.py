@@ -25,6 +25,7 @@ from tests.integration.agent.keys_harness import NEW, OLD
             {"retry_interval": "60s", "broadcast_timeout": "2s"},
         ),
         ({"log_level": "warning", "record": "no"}, {"log_level": "WARN"}),
+        ({"encrypt_key": "\n"}, {}),
         ({"rpc_addr": "", "advertise": None}, {"rpc_addr": ""}),
     ],
 )
