@@ -1,8 +1,10 @@
 """Every local user may read through an agent. Changes need root, its user, its group or its token."""
 
 import grp
+import os
 import socket
 import subprocess
+import threading
 from functools import partial
 
 import pytest
@@ -121,3 +123,28 @@ def test_local_client_gains_nothing_by_closing_its_socket():
             accepted = trio.socket.from_stdlib_socket(listener.accept()[0])
         with accepted:
             assert trio.run(client_access, accepted) is Access.READ
+
+
+@pytest.mark.trio
+async def test_hung_user_database_does_not_delay_the_agents_exit(monkeypatch):
+    scope, resumed, has_returned = trio.CancelScope(), threading.Event(), threading.Event()
+
+    def hung_lookup(uid):
+        token.run_sync_soon(scope.cancel)
+        resumed.wait(TIMEOUT)
+        has_returned.set()
+        raise KeyError(uid)
+
+    token = trio.lowlevel.current_trio_token()
+    monkeypatch.setattr("pwd.getpwuid", hung_lookup)
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        socket.create_connection(listener.getsockname()) as client,
+        trio.socket.from_stdlib_socket(listener.accept()[0]) as accepted,
+        scope,
+    ):
+        os.fchown(client.fileno(), DEPLOYER, -1)
+        await client_access(accepted)
+    assert scope.cancelled_caught
+    assert not has_returned.is_set()
+    resumed.set()

@@ -83,6 +83,14 @@ async def test_machine_without_ipv4_advertises_the_address_of_its_default_route(
             assert advertised(a) == expected
 
 
+@pytest.mark.needs("ipv6")
+async def test_agent_that_binds_ipv6_prefers_it_if_seeds_respond_in_both_families(autojump_clock, network):
+    network.add_ipv6("eth1", "fd00::1")
+    async with agent_at("b", B) as b, agent_at("c", "[fd00::1]") as c, agent_at("a", "[::]", 7000) as a:
+        await a.join([f"{B}:{PORT}", f"[fd00::1]:{PORT}"])
+        assert advertised(a) == advertised(b) == advertised(c) == "fd00::1"
+
+
 async def test_agent_follows_a_new_address_of_its_interface(autojump_clock, network):
     async with agent_at("a", "", 7000) as a:
         await trio.sleep(2.0)
