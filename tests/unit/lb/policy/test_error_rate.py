@@ -402,3 +402,8 @@ def test_count_of_websockets_that_was_too_high_for_a_moment_makes_no_later_reset
         for at, (each, tunnels) in enumerate(polls)
     )
     assert observed(*views).total(A) == Responses(1)
+
+
+def test_reload_into_a_worker_without_backends_forgets_the_responses():
+    empty = WorkerView(WorkerIdentity(2, 0), 2, requests=0)
+    assert observed(view(0, ZERO), view(1, (9, 9, 0)), empty).recent("web", 2).total == 0

@@ -89,6 +89,11 @@ def test_name_of_the_last_line_reaches_members_only_if_the_lines_have_shared_it(
     assert new_options(edited) == TLS | expected
 
 
+def test_names_of_a_single_line_reach_members_that_also_get_their_tls_from_that_line():
+    text = with_lines("ssl ca-file /ca.pem verifyhost a sni str(a)")
+    assert new_options(text) == {"ssl": "", "ca-file": "/ca.pem", "verifyhost": "a", "sni": "str(a)"}
+
+
 @pytest.mark.parametrize(
     ("lines", "option", "choice"),
     [

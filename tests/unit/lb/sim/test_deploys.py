@@ -83,6 +83,12 @@ def test_a_bad_release_reaches_only_the_first_host(release, flags):
     ]
 
 
+@pytest.mark.parametrize(("flags", "reason"), [("", "no response"), ("unchecked", "health check: DOWN")])
+def test_the_default_check_finds_a_hung_release_unless_it_is_turned_off(flags, reason):
+    (deploy,) = outcomes(site(f"gossip-deploy n1 hang 0.02 0 {flags}", servers=1))
+    assert reason in deploy.outcome.message
+
+
 def test_a_crashing_release_reaches_one_host_through_a_runner_with_two_slots_that_retries():
     deploys = outcomes(site("rollout n1,n2,n3,n4 2 1 crash 1 0 as=v2", servers=4, duration=45.0))
     assert (len(deploys), reached(deploys, "v2")) == (8, {"n1"})

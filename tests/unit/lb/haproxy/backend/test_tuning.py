@@ -136,6 +136,14 @@ def test_observe_option_that_the_operator_has_edited_in_the_template_stays() -> 
     assert server_options(proxy.default_options)["observe"] == "layer7"
 
 
+@pytest.mark.parametrize(("old", "new"), [("fall 5", "fall 3"), ("downinter 500ms", "downinter 1s")])
+def test_requests_still_wait_for_a_server_if_the_templates_check_timing_is_edited(old: str, new: str) -> None:
+    renderer = Renderer(RenderConfig(wait_for_server="30s"), default_template().replace(old, new))
+    options = server_options(UserConfig(renderer.render(PLAN)).proxy("api").default_options)
+    keyword, value = new.split()
+    assert (options[keyword], options["on-error"]) == (value, "mark-down")
+
+
 def test_keepalive_that_the_operator_has_removed_from_the_template_is_not_added() -> None:
     proxy = sticky_backend_with_edited_template(r"    (option srvtcpka|srvtcpka-|timeout tunnel).*\n", "")
     assert not proxy.has_option("srvtcpka")
