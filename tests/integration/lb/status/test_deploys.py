@@ -64,6 +64,13 @@ def test_advice_names_what_keeps_a_server_out_and_never_overrides_a_deploy(tmp_p
         stopped = "web: release v42 is stopped, because it failed on web-2"
         eventually(lambda: stopped in operator.status()["headline"], TIMEOUT, "the failure")
         eventually(lambda: operator.status()["holds"][0]["phase"] == "failed", TIMEOUT, "the failed hold")
+        for attempt in Retry():
+            with attempt:
+                events = operator.status()["hold_events"]
+                failures = [
+                    (each["member"], each["services"]) for each in events if each["phase"] == "failed"
+                ]
+                assert failures == [("web-2", ["web"])]
         assert "roll back or deploy a fix; if this release works after all, run 'gossip undrain" in undrain()
 
         eventually(lambda: "failed: " in other.gossip("status").stdout, TIMEOUT, "the failure at web-1")

@@ -23,6 +23,16 @@ PROBLEMS = (
     *("certificates", "findings"),
 )
 """The keys of the status that must return to their first values."""
+FINDINGS = {
+    "rejected_reload": ("configuration", "warning"),
+    "frozen_because": ("configuration", "warning"),
+    "problem": ("configuration", "warning"),
+    "unserved": ("backend", "critical"),
+    "statistics_error": ("haproxy", "unknown"),
+    "failed_balancers": ("cluster", "warning"),
+    "certificates": ("certificate", "warning"),
+}
+"""The kind and severity of the finding that accompanies a key."""
 
 
 @asynccontextmanager
@@ -175,7 +185,10 @@ async def test_problem_ends_with_its_cause(site: HAProxySite, monkeypatch, prepa
             async with cause(scene, settings):
                 async for attempt in Retry():
                     with attempt:
-                        assert (await problems(site))[key]
+                        found = await problems(site)
+                        assert found[key]
+                        kinds = [(each["kind"], each["severity"]) for each in found["findings"]]
+                        assert key not in FINDINGS or FINDINGS[key] in kinds
             async for attempt in Retry():
                 with attempt:
                     assert await problems(site) == healthy

@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from gossip.drain.health_query import HOST_HEALTH, NOTES, decode_notes
+from gossip.drain.thresholds import WINDOW
 from gossip.serf.queries import QueryRequest
 from lb.daemon.reloads import SettingsSource
 from lb.policy.view import CheckState, ServerName
@@ -82,6 +83,9 @@ async def test_each_backend_has_its_own_facts_and_notes(site, monkeypatch):
                 assert (web["failing_servers"], web["kept_servers"]) == (["b"], {"b": "off"})
                 assert web["recent_responses"] > web["recent_errors"] > web["recent_client_errors"] > 0
                 assert web["error_ratio"] == round(web["recent_errors"] / web["recent_responses"], 4)
+                rates = [round(web[key] / WINDOW, 1) for key in ("recent_responses", "recent_errors")]
+                assert [web["responses_per_second"], web["errors_per_second"]] == rates
+                assert web["routes"] == ["*"]
                 assert web["failing_since"]
                 assert web["recent_traffic"]["history"]
                 assert (rows["moved"]["has_only_redirects"], rows["moved"]["protected_paths"]) == (
@@ -106,6 +110,31 @@ async def test_each_backend_has_its_own_facts_and_notes(site, monkeypatch):
         async for attempt in Retry():
             with attempt:
                 assert {backend for _, backend in notes_of(await request(site))} <= {"web"}
+
+
+async def test_rows_show_which_backend_is_sticky_and_which_is_a_tcp_service(site):
+    backends = {"web": {"sticky_cookie": "S"}, "db": {"tcp_listen": f"{HOST}:{free_port()}"}}
+    routes = {"*": "web", "a.example": "empty"}
+    async with application({}) as port, balancing(site, routes=routes, backend=backends) as scene:
+        await scene.join("a", **{"svc.web": port, "svc.db": port})
+        await scene.runs("a", "a")
+        async for attempt in Retry():
+            with attempt:
+                rows = (await request(site))["backends"]
+                assert [row["name"] for row in rows if row["is_sticky"]] == ["web"]
+                assert [row["name"] for row in rows if row["is_tcp"]] == ["db"]
+
+
+async def test_finding_of_a_freeze_has_its_time_cause_and_remedy(site):
+    async with balancing(site) as scene:
+        await scene.runs()
+        await request(site, "/v1/freeze", "POST")
+        findings = (await request(site))["findings"]
+    (frozen,) = (each for each in findings if each["text"] == "updates are frozen")
+    assert (frozen["kind"], frozen["severity"]) == ("configuration", "warning")
+    assert frozen["since"]
+    assert frozen["cause"].startswith("frozen: ")
+    assert frozen["detail"] == f"{frozen['cause']}; run 'gossip-lb unfreeze' to resume updates"
 
 
 async def test_server_that_keeps_failing_for_a_moment_has_a_note(site):
