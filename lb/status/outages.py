@@ -41,6 +41,7 @@ class Outage(Struct):
     since: float
     seen_at: float
     is_planned: bool = False  # it began with all servers drained, as in a deploy of the only host
+    is_initial: bool = False  # its errors may be from before the backend's first server
     failed_at: float = -math.inf  # when the whole backend, and not only one server, was last seen failing
     no_server_at: float = -math.inf  # when the backend was last seen without a server
     reported: OutageKind | None = None
@@ -56,7 +57,7 @@ class Outages:
     def __init__(self) -> None:
         self.latest: dict[str, Outage] = {}
         self._outages: dict[str, Outage] = {}
-        self._have_served: set[str] = set()
+        self._serving_since: dict[str, float] = {}  # when each backend was first seen with a server
 
     def since(self, backend: str) -> float | None:
         """Return when the outage of `backend` began, or None if it has none."""
@@ -69,12 +70,13 @@ class Outages:
 
     def _update(self, backend: BackendHealth, now: float) -> OutageEvent | None:
         if backend.serving:
-            self._have_served.add(backend.name)
+            self._serving_since.setdefault(backend.name, now)
         kind = self._kind_of(backend)
         if kind is None:
             return self._recover(backend, now)
-        is_drained = 0 < backend.drained == backend.servers
-        outage = self._outages.setdefault(backend.name, Outage(now, now, is_planned=is_drained))
+        if backend.name not in self._outages:
+            self._outages[backend.name] = self._begin(backend, kind, now)
+        outage = self._outages[backend.name]
         outage.seen_at = now
         if backend.is_failing:
             outage.failed_at = now
@@ -82,7 +84,8 @@ class Outages:
             outage.no_server_at = now
         if now < outage.since + CONFIRMATION_TIME:
             return None
-        if backend.is_failing or (backend.is_unserved and not outage.is_planned):
+        affects_clients = backend.is_failing or (backend.is_unserved and not outage.is_planned)
+        if affects_clients and not outage.is_initial:
             self.latest[backend.name] = copy(outage)
         if kind is outage.reported:
             return None
@@ -90,6 +93,11 @@ class Outages:
             return None  # the recent errors may all be from the time without a server
         outage.reported = kind
         return OutageEvent(kind, backend, outage.since)
+
+    def _begin(self, backend: BackendHealth, kind: OutageKind, now: float) -> Outage:
+        age = now - self._serving_since.get(backend.name, math.inf)
+        is_initial = age < (ERROR_TAIL if kind is OutageKind.ERRORS else 0.0)
+        return Outage(now, now, is_planned=0 < backend.drained == backend.servers, is_initial=is_initial)
 
     def _recover(self, backend: BackendHealth, now: float) -> OutageEvent | None:
         outage = self._outages.get(backend.name)
@@ -100,7 +108,7 @@ class Outages:
 
     def _kind_of(self, backend: BackendHealth) -> OutageKind | None:
         # A new backend that waits for its first server has no outage, until clients get errors.
-        is_needed = backend.name in self._have_served or backend.is_failing
+        is_needed = backend.name in self._serving_since or backend.is_failing
         if backend.is_unserved and is_needed:
             return OutageKind.NO_SERVER
         return OutageKind.ERRORS if backend.is_failing or backend.failing else None

@@ -67,9 +67,9 @@ def headline(backends, others):
 class Site:
     """A backend ``api`` whose counters grow second by second, and the outages that are reported about it."""
 
-    def __init__(self, servers: int) -> None:
+    def __init__(self, servers: int, state: ServerView = UP) -> None:
         self.now, self.report = 0.0, JudgeReport()
-        self.servers = [UP] * servers
+        self.servers = [state] * servers
         self.in_maintenance: set[str] = set()
         self.events: list[OutageKind] = []
         self._counts, self._total = [Responses()] * servers, Responses()
@@ -246,9 +246,27 @@ def test_outage_is_remembered_after_its_end_unless_it_was_a_harmless_deploy(serv
     assert remembered == ([(6, errors > 0)] if is_remembered else [])
 
 
+@pytest.mark.parametrize("first_seen", [DOWN, UP])
+def test_errors_before_the_first_server_are_not_remembered_as_an_outage(first_seen):
+    site = Site(1, first_seen)
+    site.run(3, unrouted=10)
+    site.servers = [UP]
+    site.run(30, (10, 0))
+    assert OutageKind.ENDED in site.events
+    assert site.outages.latest == {}
+
+
+def test_errors_of_a_backend_that_has_served_for_a_while_are_remembered():
+    site = Site(1)
+    site.run(30, (10, 0))
+    site.run(5, (10, 10))
+    assert site.outages.latest["api"].failed_at == site.now
+
+
 def test_failing_canary_is_not_remembered_as_an_outage():
     site = Site(2)
-    site.run(5, (99, 0), (1, 1))
+    site.run(30, (99, 0), (1, 0))
+    site.run(15, (99, 0), (1, 1))
     assert (site.events, site.outages.latest) == ([OutageKind.ERRORS], {})
 
 
