@@ -41,7 +41,6 @@ class Outage(Struct):
     since: float
     seen_at: float
     is_planned: bool = False  # it began with all servers drained, as in a deploy of the only host
-    is_initial: bool = False  # its errors may be from before the backend's first server
     failed_at: float = -math.inf  # when the whole backend, and not only one server, was last seen failing
     no_server_at: float = -math.inf  # when the backend was last seen without a server
     reported: OutageKind | None = None
@@ -74,9 +73,8 @@ class Outages:
         kind = self._kind_of(backend)
         if kind is None:
             return self._recover(backend, now)
-        if backend.name not in self._outages:
-            self._outages[backend.name] = self._begin(backend, kind, now)
-        outage = self._outages[backend.name]
+        is_drained = 0 < backend.drained == backend.servers
+        outage = self._outages.setdefault(backend.name, Outage(now, now, is_planned=is_drained))
         outage.seen_at = now
         if backend.is_failing:
             outage.failed_at = now
@@ -84,8 +82,7 @@ class Outages:
             outage.no_server_at = now
         if now < outage.since + CONFIRMATION_TIME:
             return None
-        affects_clients = backend.is_failing or (backend.is_unserved and not outage.is_planned)
-        if affects_clients and not outage.is_initial:
+        if self._affects_clients(backend, outage, now):
             self.latest[backend.name] = copy(outage)
         if kind is outage.reported:
             return None
@@ -94,10 +91,15 @@ class Outages:
         outage.reported = kind
         return OutageEvent(kind, backend, outage.since)
 
-    def _begin(self, backend: BackendHealth, kind: OutageKind, now: float) -> Outage:
-        age = now - self._serving_since.get(backend.name, math.inf)
-        is_initial = age < (ERROR_TAIL if kind is OutageKind.ERRORS else 0.0)
-        return Outage(now, now, is_planned=0 < backend.drained == backend.servers, is_initial=is_initial)
+    def _affects_clients(self, backend: BackendHealth, outage: Outage, now: float) -> bool:
+        """Return whether `outage` is more than a site's first start, or a deploy of its only host."""
+        serving_since = self._serving_since.get(backend.name)
+        if serving_since is None:
+            return False
+        if backend.is_unserved and not outage.is_planned:
+            return True
+        # At first, the recent errors may all be from before the backend had a server.
+        return backend.is_failing and now >= serving_since + ERROR_TAIL
 
     def _recover(self, backend: BackendHealth, now: float) -> OutageEvent | None:
         outage = self._outages.get(backend.name)

@@ -125,6 +125,8 @@ def _outages(
         outage, row = outages.get(backend.name), backend.recent_traffic
         if outage is None or row is None or backend.severity is Severity.CRITICAL:
             continue
+        if backend.is_in_maintenance:  # it may still have no server
+            continue
         # A lost host says more than the errors that it has caused.
         are_errors_news = _is_news(backend.severity, Measure.ERRORS) and backend.name not in with_lost_host
         has_failed_requests = now < outage.failed_at + RECENT_OUTAGE

@@ -236,14 +236,15 @@ def test_servers_that_return_and_fail_requests_are_reported(errors):
 )
 def test_outage_is_remembered_after_its_end_unless_it_was_a_harmless_deploy(server, errors, is_remembered):
     site = Site(1)
+    site.run(30)
     site.servers = [server]
     site.run(5, unrouted=errors)
-    assert site.outages.since("api") == 2
+    assert site.outages.since("api") == 32
     site.servers = [UP]
     site.run(30, (10, 0))
     assert site.outages.since("api") is None
     remembered = [(each.no_server_at, each.failed_at > 0) for each in site.outages.latest.values()]
-    assert remembered == ([(6, errors > 0)] if is_remembered else [])
+    assert remembered == ([(36, errors > 0)] if is_remembered else [])
 
 
 @pytest.mark.parametrize("first_seen", [DOWN, UP])
@@ -256,9 +257,10 @@ def test_errors_before_the_first_server_are_not_remembered_as_an_outage(first_se
     assert site.outages.latest == {}
 
 
-def test_errors_of_a_backend_that_has_served_for_a_while_are_remembered():
+@pytest.mark.parametrize("first_errors", [0, 10])
+def test_errors_of_a_backend_that_has_served_for_a_while_are_remembered(first_errors):
     site = Site(1)
-    site.run(30, (10, 0))
+    site.run(30, (10, first_errors))
     site.run(5, (10, 10))
     assert site.outages.latest["api"].failed_at == site.now
 

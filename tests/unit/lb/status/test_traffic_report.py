@@ -292,6 +292,13 @@ def test_backend_whose_traffic_is_unknown_has_no_highlight():
     assert with_highlight(status, poll, (), {"web": NO_SERVER}, 160) == status
 
 
+def test_first_line_does_not_call_an_outage_past_that_a_maintenance_page_hides():
+    site = Site()
+    site.outages, site.now, site.severity = {"web": NO_SERVER}, 160, Severity.WARNING
+    site.backend = {"is_in_maintenance": True}
+    assert site.status.highlight == ""
+
+
 def test_first_line_names_a_lost_host_instead_of_the_errors_that_it_has_caused():
     site = Site()
     site.outages, site.now, site.rows["b"] = {"web": ERRORS}, 160, {"gossip": "failed"}
