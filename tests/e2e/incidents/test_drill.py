@@ -236,7 +236,7 @@ def forgotten_reload(drill):
     drill.visit("www.example.com")
 
 
-@incident("all servers fail alike.*expects TLS")
+@incident("requests failed .all servers fail alike.*expects TLS")
 def application_expects_tls(drill):
     (path := drill.folder / "shop.pem").write_bytes(issue(HOST).combined)
     drill.start(f"[lb]\n{ROUTES}", f"--certfile={path}")

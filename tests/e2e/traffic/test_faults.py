@@ -29,7 +29,7 @@ soak, system = pytest.mark.soak, pytest.mark.system
 
 RATE = 50
 ROLLOUTS = 20
-OUTAGE_STALL = MAX_DEFAULT_WAIT
+OUTAGE_STALL = {SHORT_OUTAGE: MAX_STALL, LONG_OUTAGE: MAX_DEFAULT_WAIT}
 """While the database is down, no server is UP, so requests wait on purpose."""
 
 
@@ -96,7 +96,7 @@ def test_ejected_host_returns_although_gossip_lb_is_killed(shop: Shop, afterward
     ],
 )
 def test_database_outage_does_not_spread_a_bad_release(shop: Shop, release: str, seconds: int) -> None:
-    with shop.load(RATE, max_stall=OUTAGE_STALL) as load:
+    with shop.load(RATE, max_stall=OUTAGE_STALL[seconds]) as load:
         outage = shop.roll_out_with_outage(load, release, seconds)
         assert len(shop.reached(release)) == MAX_UNAVAILABLE, shop.report(release)
         assert outage.exit_codes == [124] * HOSTS, shop.report(release)
@@ -113,7 +113,7 @@ def test_database_outage_does_not_spread_a_bad_release(shop: Shop, release: str,
 @soak
 @pytest.mark.parametrize("seconds", [SHORT_OUTAGE, LONG_OUTAGE])
 def test_site_recovers_from_a_database_outage_during_a_good_rollout(shop: Shop, show, seconds: int) -> None:
-    with shop.load(RATE, max_stall=OUTAGE_STALL) as load:
+    with shop.load(RATE, max_stall=OUTAGE_STALL[seconds]) as load:
         outage = shop.roll_out_with_outage(load, "good", seconds)
         show(outage)
         assert outage.reached_meanwhile == MAX_UNAVAILABLE, shop.report("good")
