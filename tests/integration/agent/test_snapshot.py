@@ -239,6 +239,9 @@ async def test_large_file_is_compacted_to_the_same_state(path):
         assert set(logged(path)) >= {line.decode().rstrip(), f"alive: a {where(a)}", "clock: 7"}
         assert path.stat().st_ino != before.st_ino
         assert stat.S_IMODE(path.stat().st_mode) == 0o640
+        # The agent locks the new file just after the rename, and before its next write.
+        a.send_event("deploy", coalesce=False)
+        await eventually(lambda: "event-clock: 1" in logged(path), "the event's time in the file")
         with pytest.raises(StartError, match="another agent"):
             open_snapshot(path, "b", rejoin=False)
     assert [p.name for p in path.parent.iterdir()] == [path.name]
