@@ -379,20 +379,21 @@ async def test_repeatedly_failing_script_is_logged_once(caplog):
     assert caplog.messages.count("event script failed") == 1
 
 
-async def test_script_that_starts_while_the_agent_stops_gets_its_input(tmp_path, monkeypatch):
-    open_process, started = trio.lowlevel.open_process, []
+async def test_script_that_starts_while_the_agent_stops_gets_its_input(monkeypatch, processes):
+    open_process = trio.lowlevel.open_process
 
     async def open_and_stop(*arguments, **options):
-        started.append(await open_process(*arguments, **options))
+        process = await open_process(*arguments, **options)
         agent_scope.cancel()
-        return started[0]
+        return process
 
     monkeypatch.setattr(trio.lowlevel, "open_process", open_and_stop)
-    monkeypatch.setenv("PATH", str(tmp_path))  # without `cat`, no process outlives the test
     background = scripts_module.BackgroundOutput(outlives_agent=lambda: True)
     with trio.CancelScope() as agent_scope:
         await scripts_module.run_script("read -r code; exit $code", {}, b"7\n", TIMEOUT, background)
-    assert await started[0].wait() == 7
+    shell, *detached = processes  # a reader, and a watchdog if the script was still running
+    assert await shell.wait() == 7
+    assert {each.wait(TIMEOUT) for each in detached} == {0}
 
 
 @pytest.fixture

@@ -39,6 +39,12 @@ async def has_state(site: HAProxySite, name: ServerName, state: AdminState) -> b
     return await state_of(site, name) is state
 
 
+async def set_between_rounds(site: HAProxySite, applier, name: ServerName, state: AdminState) -> None:
+    """Set an operator's state. A round that had just read the old state would take a drain for its own."""
+    async with applier._target.admin_states.lock:
+        await site.haproxy.runtime.set_states([name], state)
+
+
 @pytest.mark.haproxy
 @pytest.mark.trio
 @pytest.mark.parametrize("state", [AdminState.MAINT, AdminState.DRAIN])
@@ -57,7 +63,7 @@ async def test_an_operators_state_returns_with_the_server_until_the_operator_end
         async with site.running(both):
             async with applying(site) as applier:
                 applier.want(desired(both, "start"))
-                await site.haproxy.runtime.set_states([B], state)
+                await set_between_rounds(site, applier, B, state)
                 await reboot(applier)
                 assert await state_of(site, B) is state
             async with applying(site) as applier:
@@ -168,7 +174,7 @@ async def test_a_server_that_left_with_a_request_in_flight_has_its_state_when_it
             for _ in range(2):  # one for each server
                 nursery.start_soon(request)
             await eventually_async(b_is_busy)
-            await site.haproxy.runtime.set_states([B], AdminState.DRAIN)
+            await set_between_rounds(site, applier, B, AdminState.DRAIN)
             applier._target.admin_states.drain({B})
             applier.want(desired(alone, "b failed"))
             await runs(site, alone)
