@@ -6,6 +6,7 @@ from lb.haproxy.backend import defaults
 from lb.haproxy.backend.choices import affinity_of, has_sticky_sessions, keepalive_option
 from lb.haproxy.backend.cookies import page
 from lb.haproxy.backend.waiting.blockers import state_fetches
+from lb.haproxy.backend.waiting.passes import DEFAULT_SERVER_ID
 from lb.haproxy.backend.waiting.plan import NO_WAIT_LINES
 from lb.haproxy.backend.waiting.script import BACKEND_ACTION, NO_SERVER_RULE
 from lb.haproxy.config.line_values import line_value
@@ -44,7 +45,7 @@ def read_rules(config: ParsedConfig | None, eject: Mapping[str, Eject]) -> dict[
             affinity=affinity_of(proxy),
             has_page_cookie=has_page_cookie(proxy),
             has_own_fallback=name in with_fallback,
-            requests_wait=waits_for_server(proxy),
+            waits_if_unreachable=_waits_if_unreachable(proxy),
             may_close_streams=_has_default_keepalive(proxy, is_generated=config.managed is None),
             connect_timeout=proxy.connect_timeout or 0.0,
             check_interval=proxy.check_interval,
@@ -71,6 +72,12 @@ def marks_down_on_error(proxy: Proxy) -> bool:
 def is_managed(backend: Section) -> bool:
     """Return whether gossip-lb's lines in `backend` do more than exempt it from `wait_for_server`."""
     return any(line.directive not in NO_WAIT_LINES for line in backend.lines)
+
+
+def _waits_if_unreachable(proxy: Proxy) -> bool:
+    """Return whether the requests of `proxy` should wait, and not keep connecting, in a network outage."""
+    waits_by_default = any(line.words[3:5] == ("id", str(DEFAULT_SERVER_ID)) for line in proxy.section.lines)
+    return marks_down_on_error(proxy) if waits_by_default else waits_for_server(proxy)
 
 
 def _has_default_keepalive(proxy: Proxy, *, is_generated: bool) -> bool:

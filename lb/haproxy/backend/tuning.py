@@ -32,7 +32,7 @@ class Settings(Struct, frozen=True, kw_only=True):
 
     retry_non_idempotent: bool
     waits: bool  # `wait_for_server` is on
-    uses_listener: bool  # requests wait even after a failed connection attempt (see `waiting`)
+    wait_replaces_retries: bool  # see `lb.haproxy.backend.waiting.plan.Waiting`
     has_sticky_cookie: bool
     has_page_cookie: bool
     check_interval: str | None  # None unless the operator has set it
@@ -81,7 +81,7 @@ def _marks_down(choices: Choices, settings: Settings, mode: Mode) -> bool:
     if not settings.waits and choices.takes_sni_from_request:
         return False  # a request for an unknown host fails its handshake with every server
     when_down = (*OBSERVE_KEYWORDS, "on-marked-down", "inter", "downinter", "fall", "rise")
-    return settings.uses_listener and choices.server_keywords.isdisjoint(when_down)
+    return settings.wait_replaces_retries and choices.server_keywords.isdisjoint(when_down)
 
 
 def _returns_slowly(choices: Choices, settings: Settings) -> bool:

@@ -243,7 +243,7 @@ class ManagedBlockRenderer:
 def _protect(proxy: Proxy, config: RenderConfig, file: UserConfig, waiting: Waiting) -> Protection:
     """Return the lines to add to a backend, except any that could override a setting in another file."""
     name, choices = proxy.section.name, read_choices(proxy)
-    settings = config.tuning_settings(name, uses_listener=waiting.uses_listener)
+    settings = config.tuning_settings(name, wait_replaces_retries=waiting.replaces_retries)
     tuning = decide(choices, settings, Mode.USER_MANAGED)
     lines = assemble(name, proxy, tuning, Features(wait_lines=waiting.lines))
     protection = Protection(

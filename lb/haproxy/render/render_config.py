@@ -178,7 +178,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         sticky_cookie = general.sticky_cookie if own.sticky_cookie is None else own.sticky_cookie
         return sticky_cookie, general.page_cookie if own.page_cookie is None else own.page_cookie
 
-    def tuning_settings(self, backend: str, *, uses_listener: bool) -> Settings:
+    def tuning_settings(self, backend: str, *, wait_replaces_retries: bool) -> Settings:
         """Return the settings that affect the retries and health checks of `backend`."""
         own = self.backend.get(backend, _EMPTY_TABLE)
         sticky_cookie, page_cookie = self._cookies_of(own)
@@ -187,7 +187,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         return Settings(
             retry_non_idempotent=self.retry_non_idempotent,
             waits=self.wait_of(backend) > 0,
-            uses_listener=uses_listener,
+            wait_replaces_retries=wait_replaces_retries,
             has_sticky_cookie=bool(sticky_cookie),
             has_page_cookie=bool(page_cookie),
             check_interval=own.health_check_interval or general_interval,

@@ -131,7 +131,7 @@ class TemplateVariables(Struct, frozen=True):
         table = config.settings_of(name)
         own_lines = table.lines if table.is_tcp else (*config.defaults_lines, *table.lines)
         choices = read_draft(draft, own_lines, config.timeout_connect)
-        settings = config.tuning_settings(name, uses_listener=waiting.uses_listener)
+        settings = config.tuning_settings(name, wait_replaces_retries=waiting.replaces_retries)
         return decide(choices, settings, Mode.GENERATED)
 
     def _backend(self, backend: Backend, lines: BackendLines) -> Variables:

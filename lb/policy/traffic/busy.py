@@ -15,7 +15,8 @@ soon be late. HAProxy may then mark them DOWN, which sheds the excess load.
 A server that cannot be reached is kept in the same way, for `MAX_UNREACHABLE_TIME`. Otherwise the requests
 that are still trying to connect would be redispatched, find no server, and fail. If they can wait for a
 server instead, it is not kept: the waiting requests would be released to it, and use up their retries. The
-default wait then lasts for `MAX_UNREACHABLE_TIME`, so that it saves as many requests (see `is_cut_off`).
+default wait then lasts for `MAX_UNREACHABLE_TIME` and holds any number of requests, so that it saves as many
+requests (see `is_cut_off`).
 
 Any other result means that the server cannot serve: a refused connection, or a wrong HTTP status. A server
 is kept only if it passed its last check that did not time out.
@@ -71,7 +72,7 @@ class BusyServers:
     def to_keep_up(self, backend: BackendRecord, now: float) -> list[ServerName]:
         """Take a poll of `backend`, and return the servers to mark UP now."""
         busy = [each for each in backend.troubled if _may_recover(each, now)]
-        if backend.rules.requests_wait:
+        if backend.rules.waits_if_unreachable:
             busy = [each for each in busy if each.view.check.state is CheckState.SLOW]
         are_last = bool(busy) and not any(is_substitute(each.view) for each in backend.records)
         if not are_last and not backend.excess_delay(EPISODE_DELAY):
@@ -93,12 +94,14 @@ class BusyServers:
 
 
 def is_cut_off(backend: BackendRecord, now: float) -> bool:
-    """Return whether `backend` has no usable server, and a server has recently become unreachable."""
-    unreachable = (each for each in backend.troubled if each.view.check.state is CheckState.UNREACHABLE)
-    recent = (each for each in unreachable if now < each.unreachable_since + MAX_UNREACHABLE_TIME)
-    if not any(each.view.is_down for each in recent):
+    """Return whether the requests of `backend` may soon have to wait because its servers are unreachable.
+
+    One health check is enough, so that HAProxy gets the report before the first request times out.
+    """
+    if not backend.rules.waits_if_unreachable:
         return False
-    return not any(each.view.is_usable for each in backend.records)
+    expected = (each for each in backend.troubled if not each.view.is_drained)
+    return any(0 <= now - each.unreachable_since < MAX_UNREACHABLE_TIME for each in expected)
 
 
 def is_substitute(server: ServerView) -> bool:

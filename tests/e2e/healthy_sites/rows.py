@@ -26,12 +26,14 @@ class Event(StrEnum):
     VANISHED_HOST = "vanished_host"
     UNRELATED_FILE = "unrelated_file"  # is written into the directory of a ``ca-file``
     OUTAGE = "outage"  # of all applications, for a minute
+    NETWORK_OUTAGE = "network_outage"  # of all hosts, for as long as a request can keep connecting
     DATABASE_OUTAGE = "database_outage"  # makes all pages fail, while the health checks pass
     RESTARTS_WITHOUT_AGENTS = "restarts_without_agents"  # of one application after the other
 
 
 COMMON_EVENTS = Event.REDEPLOY, Event.ROLLBACK, Event.JOIN, Event.RELOAD, Event.CRASHED_AGENT
-FAULTS = Event.VANISHED_HOST, Event.OUTAGE, Event.DATABASE_OUTAGE, Event.RESTARTS_WITHOUT_AGENTS
+NETWORK_FAULTS = Event.VANISHED_HOST, Event.NETWORK_OUTAGE
+FAULTS = *NETWORK_FAULTS, Event.OUTAGE, Event.DATABASE_OUTAGE, Event.RESTARTS_WITHOUT_AGENTS
 """The events that would fail requests in flight with any load balancer. Each sends its own requests."""
 
 
@@ -91,6 +93,7 @@ class Row(NamedTuple):
     other_backend: str = ""  # the name of a backend whose one host runs `stand_ins.other_backend`
     has_database: bool = False  # each host also has a TCP service, on its next port
     is_exempt: bool = False  # from the default check, so a deploy without ``--check`` only opens a connection
+    has_short_timeout: bool = False  # so any load balancer closes an event stream in a network outage
     visits: float = 10  # per second
     absence_seconds: float = 30  # of a crashed agent. A vanished host would lose its streams in that time
     traffic: Callable[[], list[Traffic]] = list  # more requests
@@ -147,6 +150,7 @@ STATIC_BACKEND = {"routes": '"*" = "web"\n"/static" = "static"', "other_backend"
 SECURE = {"tables": HTTPS, "url": f"https://{HOST_NAME}/"}
 WARMING = {"hosts": 3, "visits": 2, "traffic": work, "hardest": Case(guards=Guards.EJECT), "is_quick": False}
 GATHERED = {"visits": 1, "hardest": Case(Event.RELOAD, Cookie.STICKY), "is_quick": False}
+CUT_OFF = {"hosts": 3, "hardest": Case(Event.NETWORK_OUTAGE), "is_quick": False}
 
 REGRESSIONS = {
     "port-80": Row(StandIn("canonical_host"), port=80),
@@ -263,6 +267,8 @@ LIKE_AN_OUTAGE = {
         event.replace("_", "-"): Row(PLAIN, hosts=3, hardest=Case(event), is_quick=False)
         for event in (Event.OUTAGE, Event.DATABASE_OUTAGE, Event.RESTARTS_WITHOUT_AGENTS)
     },
+    "network-outage": Row(PLAIN, **CUT_OFF),
+    "short-server-timeout": Row(PLAIN, backend='timeout_server = "5s"', has_short_timeout=True, **CUT_OFF),
 }
 """The sites that the default wait or the default ejection could harm."""
 

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from tests.e2e.departures.grid import Cookie, all_pairs
-from tests.e2e.healthy_sites.rows import COMMON_EVENTS, ROWS, Case, Event, Guards
+from tests.e2e.healthy_sites.rows import COMMON_EVENTS, NETWORK_FAULTS, ROWS, Case, Guards
 from tests.e2e.healthy_sites.trial import Cell, Trial
 from tests.e2e.lb.namespace import run_in_namespace
 
@@ -29,13 +29,13 @@ def each_cell(cells):
 
 
 def needs_of(cell):
-    if cell.case.event is Event.VANISHED_HOST:
+    if cell.case.event in NETWORK_FAULTS:
         return pytest.mark.needs("netns", "iptables")
     return pytest.mark.needs("root") if ROWS[cell.row].port < 1024 else ()
 
 
 def harm_in(site, cell, release):
-    if cell.case.event is Event.VANISHED_HOST:
+    if cell.case.event in NETWORK_FAULTS:
         arguments = filter(None, (str(cell), release))
         return run_in_namespace("tests.e2e.healthy_sites.trial", site.folder, *arguments)
     return Trial(site, ROWS[cell.row], cell.case, release).run()

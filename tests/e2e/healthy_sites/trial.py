@@ -36,6 +36,8 @@ WATCH_SECONDS = 30
 """For how long the status is watched after slow requests have begun."""
 OUTAGE_TIME, ALERT_TIME, SLOW_ERROR = 60, 20, 5
 """Seconds: the length of an outage, its age at which HAProxy must show it, and the longest 503 after that."""
+NETWORK_OUTAGE_TIME, BUSY_RATE = 11, 120
+"""Seconds, and requests per second. Together they exceed the 1,000 requests that the listener holds."""
 UNFINISHED = {Event.REDEPLOY: 2, Event.ROLLBACK: 2}
 """The unfinished connections that are allowed at a database: one for each deploy."""
 
@@ -210,6 +212,15 @@ class Trial:
             load.wait_for(60)
         change_cut("-D", self._hosts[0])
 
+    def network_outage(self):
+        for host in self._hosts:
+            change_cut("-A", host)
+        with self._load([Traffic("POST", BUSY_RATE, Http("POST"))], max_stall=REQUEST_TIMEOUT):
+            time.sleep(NETWORK_OUTAGE_TIME)
+            for host in self._hosts:
+                change_cut("-D", host)
+        self._expect_all_to_serve()
+
     def outage(self):
         for host in self._hosts:
             os.killpg(int((host.folder / "pid").read_text()), signal.SIGKILL)
@@ -311,7 +322,9 @@ class Trial:
         for load in self._loads:
             if load.failures:
                 self._harm["requests failed"] = str(load)
-        if closed_streams and self._case.event not in (Event.OUTAGE, Event.RESTARTS_WITHOUT_AGENTS):
+        ends_streams = self._case.event in (Event.OUTAGE, Event.RESTARTS_WITHOUT_AGENTS)
+        times_out = self._case.event is Event.NETWORK_OUTAGE and self._row.has_short_timeout
+        if closed_streams and not (ends_streams or times_out):
             self._harm["streams closed"] = closed_streams
         if "server ejected" in self._balancer.log():
             self._harm["ejected"] = self._balancer.log().partition("server ejected")[2].splitlines()[0]
@@ -319,7 +332,7 @@ class Trial:
         allowed = UNFINISHED.get(self._case.event, 0) if self._row.has_database else 0
         if self._row.is_exempt and self._case.event is Event.REDEPLOY:
             allowed += 1
-        if unfinished > allowed:
+        if unfinished > allowed and self._case.event is not Event.NETWORK_OUTAGE:  # which interrupts checks
             self._harm["unfinished connections"] = unfinished
         if "deploy failed" not in self._harm:  # its host stays drained
             try:

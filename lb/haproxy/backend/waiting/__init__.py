@@ -26,7 +26,8 @@ hide a file.
 
 Without the setting, a backend uses the listener too, but only in the first seconds of an outage. The script
 then puts the backup server into MAINT, so that requests fail at once and HAProxy shows the backend as DOWN.
-That time is longer if gossip-lb reports that the servers are unreachable (see `lb.policy.traffic.busy`).
+That time is longer if gossip-lb reports that the servers are unreachable (see `lb.policy.traffic.busy`). The
+requests for which the listener has no room are then the *overflow*: they wait before step 2, in their pass.
 
 Start at `plan`. `passes` has the backend's lines, and `listener` the listener's. `cookie` and `retries` each
 have lines of both. The ``lua.`` actions are in script.lua: read `script` first, which explains that file.

@@ -45,9 +45,12 @@ DEFAULT_SERVER_ID = SERVER_ID - 1
 """The backup server's ID if its backend waits by default. HAProxy 2.6 cannot give a script arguments."""
 _ID_HEADER = "X-Gossip-Wait"  # gives the listener a request's ID, and the server that its cookie names
 _SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"
-_NEEDS_NO_SERVER = re.compile(
+SERVES_WITHOUT_SERVER = re.compile(
     r"http-request (return|redirect|cache-use|use-service|lua\.)|stats |option persist|force-persist"
-    r"|http-request (deny|tarpit|reject|silent-drop|auth)"
+)
+"""Matches the lines that can serve a request although no server is UP."""
+_NEEDS_NO_SERVER = re.compile(
+    f"{SERVES_WITHOUT_SERVER.pattern}|http-request (deny|tarpit|reject|silent-drop|auth)"
 )
 """Matches the lines that can end a request although no server is UP."""
 
@@ -75,6 +78,8 @@ def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
         yield from _reject_without_script(proxy)
         yield "# At the global maxconn, lb:wait accepts no connection, so it could not even reject a request."
         yield "# This action then sets lb_no_server, without checking where a cookie would lead."
+        if listener.is_default:
+            yield "# If the servers are unreachable and lb:wait is full, the request waits in this action."
         yield f"http-request lua.gossip_reject_if_full if {WILL_WAIT}"
         yield from _extend_server_timeout(proxy, listener)
     yield "# lb:wait sets lb_no_server for a second pass at a timeout, 1,000 requests or half a maxconn."

@@ -16,7 +16,7 @@ from lb.haproxy.backend.choices import affinity_of
 from lb.haproxy.backend.waiting import script
 from lb.haproxy.backend.waiting.blockers import find_blockers, free_counters, state_fetches
 from lb.haproxy.backend.waiting.listener import SHARED_LINES, Listener, limits_rule, listener_lines
-from lb.haproxy.backend.waiting.passes import abort_option, backend_lines
+from lb.haproxy.backend.waiting.passes import SERVES_WITHOUT_SERVER, abort_option, backend_lines
 from lb.haproxy.config.parser import WAIT_NAME, Line, Section, unquoted
 from lb.haproxy.config.proxy import Proxy, proxies_of, seconds_of
 from lb.policy.traffic.inputs import Affinity
@@ -25,6 +25,8 @@ MAX_BACKLOG = 1000
 """The most connections of one backend that the kernel queues for the listener."""
 MAX_DEFAULT_WAIT = 20.0
 """Seconds that one request waits by default, at most. Without the wait, its attempts to connect take 16 s."""
+MIN_SERVER_TIMEOUT = 12.0
+"""Seconds for which a request keeps connecting after its first connect timeout, with the default retries."""
 _IF_EARLY_VERSION = ".if !version_atleast(3.0)"
 DEFAULTS_LINES = (
     "# wait_for_server: before HAProxy 3.0, frontends need this option to notice that a client has left.",
@@ -45,12 +47,14 @@ class Waiting(Struct, frozen=True):
         listener_lines: what the listener needs for this backend.
         limitation: what an operator should know if the backend cannot use the listener.
         is_default: whether the requests wait although `wait_for_server` is not set.
+        replaces_retries: whether a request should wait as soon as each server has failed one connection.
     """
 
     lines: tuple[str, ...] = ()
     listener_lines: tuple[str, ...] = ()
     limitation: str = ""
     is_default: bool = False
+    replaces_retries: bool = False
 
     @property
     def uses_listener(self) -> bool:
@@ -95,7 +99,12 @@ def plan_waiting(
             counter = free_counters([*frontends, proxy])[0]
             listener = Listener(milliseconds, socket, backlog, counter, frontends, is_default)
             lines = (*cancelling_lines, *backend_lines(proxy, listener))
-            plans[name] = Waiting(lines, tuple(listener_lines(proxy, listener)), is_default=is_default)
+            plans[name] = Waiting(
+                lines,
+                tuple(listener_lines(proxy, listener)),
+                is_default=is_default,
+                replaces_retries=has_own_wait or _waits_as_well_as_it_retries(proxy),
+            )
         elif has_own_wait and blocker is not None:
             plans[name] = _wait_in_backend(proxy, milliseconds, frontends, blocker)
         elif has_setting:
@@ -119,6 +128,19 @@ def frontend_rules(longest_wait: float, timeout_client: str) -> tuple[str, ...]:
         return ()
     rule = f"http-request set-timeout client {round((timeout + longest_wait) * 1000)} if {NEEDS_RESPONSE}"
     return ".if version_atleast(2.9)", rule, ".endif"
+
+
+def _waits_as_well_as_it_retries(proxy: Proxy) -> bool:
+    """Return whether the default wait saves each request that further attempts to connect would save.
+
+    The wait of a request that has tried a server counts towards ``timeout server``. And if the listener is
+    full, requests wait before the operator's rules, so a rule that needs no server would respond late.
+    """
+    timeout = proxy.find("timeout", "server")
+    seconds = seconds_of(timeout.words[-1]) if timeout else None
+    if seconds and seconds < MIN_SERVER_TIMEOUT:
+        return False
+    return not any(SERVES_WITHOUT_SERVER.match(line.directive) for line in proxy.effective_lines)
 
 
 def _can_route(frontend: Proxy, backend: str) -> bool:

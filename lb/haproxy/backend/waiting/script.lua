@@ -13,6 +13,10 @@ local DEFAULT_SERVER_ID = 2147483646 -- of the backup server, in a backend that 
 local DEFAULT_WAIT_MS, OUTAGE_POLL_MS = 15000, 500
 local CUT_OFF_WAIT_MS = 30000 -- replaces DEFAULT_WAIT_MS if the servers are unreachable
 local CUT_OFF_SLOTS = LISTENER_SLOTS - 1 -- gossip-lb reports such an outage with this maxconn
+local REPORT_MS = 4000 -- such a report applies to an outage that begins within this time
+local MAX_DEFAULT_WAIT_MS = 20000 -- of one request
+local MAX_BEFORE_OVERFLOW = 50 -- replaces MAX_PER_BACKEND, because the overflow costs less than the listener
+local MAX_OVERFLOW_POLL_MS = 4000 -- the default connect timeout
 local DEFAULT_MAX_LOAD = 0.75 -- the share of maxconn above which a request waits only with wait_for_server
 local ALL = "*" -- counts the requests of all backends
 
@@ -21,7 +25,7 @@ local ALL = "*" -- counts the requests of all backends
 local second, counts, previous_counts = 0, {}, {}
 local maxconn
 local next_release = {} -- by backend
-local waits_by_default = {} -- by backend
+local default_waits = {} -- by backend; see new_default_wait
 -- By backend, as "/name=maxconn/name=maxconn". may_wait stores them, because reject_if_full runs before the
 -- rule that names them. While a backend has no entry, no request has waited, so no limit can be reached.
 local frontend_limits = {}
@@ -50,6 +54,16 @@ local function waiting(name)
     return math.max(counts[name] or 0, previous_counts[name] or 0)
 end
 
+local function is_cut_off(default_wait)
+    return default_wait.reported_at > default_wait.served_at - REPORT_MS
+end
+
+-- Without the default wait, requests to unreachable servers would keep connecting, however many they are.
+local function may_overflow(backend)
+    local default_wait = default_waits[backend]
+    return default_wait and (is_cut_off(default_wait) or now_ms() < default_wait.handed_over_until)
+end
+
 -- Half of the connections of HAProxy, and of each frontend, remain for the backends that have servers.
 local function is_below_limits(txn, backend, connections_per_request)
     for name, limit in (frontend_limits[backend] or ""):gmatch("([^/=]+)=([1-9]%d*)") do
@@ -59,7 +73,8 @@ local function is_below_limits(txn, backend, connections_per_request)
     end
     maxconn = maxconn or core.get_info()["Maxconn"]
     local max_total = maxconn // 2 // connections_per_request
-    return waiting(backend) < MAX_PER_BACKEND and waiting(ALL) < max_total
+    local max_of_backend = may_overflow(backend) and MAX_BEFORE_OVERFLOW or MAX_PER_BACKEND
+    return waiting(backend) < max_of_backend and waiting(ALL) < max_total
 end
 
 -- For a moment, the backend's rules then reject requests without this script, which is far cheaper.
@@ -72,19 +87,19 @@ end
 
 local function may_wait(txn, backend, connections_per_request)
     frontend_limits[backend] = txn:get_var("txn.lb_frontends")
-    if is_below_limits(txn, backend, connections_per_request) then
+    if may_overflow(backend) or is_below_limits(txn, backend, connections_per_request) then
         return true
     end
     note_rejection(txn, backend)
     return false
 end
 
--- Sleep for up to POLL_MS. Return false if the client has gone. core.msleep would then log an error.
-local function sleep(txn)
-    local due = now_ms() + POLL_MS
+-- Sleep for up to duration_ms. Return false if the client has gone. core.msleep would then log an error.
+local function sleep(txn, duration_ms)
+    local due = now_ms() + duration_ms
     -- Keep the next three lines adjacent.
     debug.sethook() -- until the next yield; HAProxy's forced yield would cancel the wake time
-    act.wake_time(POLL_MS) -- never 0, which crashes HAProxy 3.0
+    act.wake_time(duration_ms) -- never 0, which crashes HAProxy 3.0
     coroutine.yield()
     if now_ms() >= due then
         return true
@@ -134,7 +149,7 @@ local function wait(txn, backend, deadline, delay_ms, is_over, has_server, reque
                 return true
             end
         end
-        if not sleep(txn) then
+        if not sleep(txn, POLL_MS) then
             return false
         end
     end
@@ -145,17 +160,42 @@ local function is_old_worker(txn)
     return txn.c:iif(txn.f:stopping(), "yes", "no") == "yes"
 end
 
+local function has_own_server(txn, backend)
+    return txn.f:be_conn_free(backend) < LISTENER_SLOTS // 2
+end
+
+-- Hold a request for which the listener has no room. It is not counted, because it needs no second connection.
+local function wait_as_overflow(txn, backend)
+    local deadline = now_ms() + MAX_DEFAULT_WAIT_MS
+    txn:set_var("txn.lb_no_server", 1) -- stays set if HAProxy aborts this action
+    while not has_own_server(txn, backend) and not is_old_worker(txn) do
+        local remaining_ms = deadline - now_ms()
+        -- A millisecond for each request, so that a crowd polls and leaves at 1,000 requests per second.
+        local poll_ms = math.min(math.max(POLL_MS, txn.f:be_conn(backend)), MAX_OVERFLOW_POLL_MS)
+        if remaining_ms <= 0 or not sleep(txn, math.min(poll_ms, remaining_ms)) then
+            return
+        end
+    end
+    txn:unset_var("txn.lb_no_server")
+    if not is_old_worker(txn) then -- an old worker passes the request on to the new worker's listener
+        txn:unset_var("txn.lb_will_wait")
+    end
+end
+
 -- The rule before the backup server. At the global maxconn, the listener could not even reject a request.
 local function reject_if_full(txn)
     local info, backend = core.get_info(), txn.f:be_name()
     local not_accepted = txn.f:srv_conn(backend .. "/lb:wait") - txn.f:fe_conn("lb:wait")
-    local limit = info.Maxconn * (waits_by_default[backend] and DEFAULT_MAX_LOAD or 1)
-    if info.CurrConns + math.max(0, not_accepted) >= limit and not is_old_worker(txn) then
+    local limit = info.Maxconn * (default_waits[backend] and DEFAULT_MAX_LOAD or 1)
+    local is_at_maxconn = info.CurrConns + math.max(0, not_accepted) >= limit and not is_old_worker(txn)
+    if not is_at_maxconn and is_below_limits(txn, backend, 2) then
+        return
+    elseif may_overflow(backend) then
+        return wait_as_overflow(txn, backend)
+    elseif is_at_maxconn then
         txn:set_var("txn.lb_no_server", 1)
-        note_rejection(txn, backend)
-    elseif not is_below_limits(txn, backend, 2) then
-        note_rejection(txn, backend) -- many more requests could pass before the listener rejects this one
     end
+    note_rejection(txn, backend) -- many more requests could pass before the listener rejects this one
 end
 
 -- A request that has passed the listener before brings its state in the PROXY header.
@@ -211,7 +251,7 @@ local function wait_in_listener(txn, timeout_ms)
     end
 
     local function has_server()
-        return txn.f:be_conn_free(backend) < LISTENER_SLOTS // 2
+        return has_own_server(txn, backend)
     end
 
     local function requests_at_servers()
@@ -274,43 +314,52 @@ local function last_failure_time(proxy)
     return latest
 end
 
-local function backends_that_wait_by_default()
-    local found = {}
-    for name, proxy in pairs(core.backends) do
-        local backup = proxy.servers["lb:wait"]
-        if backup and backup:get_stats().sid == DEFAULT_SERVER_ID then
-            waits_by_default[name] = true
-            table.insert(found, { proxy = proxy, backup = backup, is_open = true, served_at = last_failure_time(proxy) })
-        end
-    end
-    return found
+local function new_default_wait(proxy, backup)
+    local served_at = last_failure_time(proxy)
+    local is_in_outage = served_at > -math.huge
+    return {
+        proxy = proxy,
+        backup = backup,
+        is_open = true,
+        served_at = served_at,
+        reported_at = -math.huge,
+        -- After a reload, the old worker's requests arrive before gossip-lb's next report.
+        handed_over_until = is_in_outage and now_ms() + REPORT_MS or 0,
+    }
 end
 
 -- Keep the backup server ready only in the first seconds of an outage. MAINT also ends the current waits.
-local function follow_outage(backend)
-    local is_cut_off = backend.backup:get_maxconn() == CUT_OFF_SLOTS
-    local closes_at = backend.served_at + OUTAGE_POLL_MS + (is_cut_off and CUT_OFF_WAIT_MS or DEFAULT_WAIT_MS)
-    if backend.proxy:get_stats().act > 0 then
-        backend.served_at = now_ms()
-        if is_cut_off then
-            backend.backup:set_maxconn(tostring(LISTENER_SLOTS))
-        end
-        if not backend.is_open then
-            backend.backup:set_ready()
-            backend.is_open = true
+local function follow_outage(default_wait)
+    local backup = default_wait.backup
+    if backup:get_maxconn() == CUT_OFF_SLOTS then
+        default_wait.reported_at = now_ms()
+        backup:set_maxconn(tostring(LISTENER_SLOTS))
+    end
+    local wait_ms = is_cut_off(default_wait) and CUT_OFF_WAIT_MS or DEFAULT_WAIT_MS
+    local closes_at = default_wait.served_at + OUTAGE_POLL_MS + wait_ms
+    if default_wait.proxy:get_stats().act > 0 then
+        default_wait.served_at = now_ms()
+        if not default_wait.is_open then
+            backup:set_ready()
+            default_wait.is_open = true
         end
     -- An old worker needs its backup server, which leads to the new worker.
-    elseif backend.is_open and now_ms() >= closes_at and core.get_info().Stopping == 0 then
-        backend.backup:set_maint()
-        backend.is_open = false
+    elseif default_wait.is_open and now_ms() >= closes_at and core.get_info().Stopping == 0 then
+        backup:set_maint()
+        default_wait.is_open = false
     end
 end
 
 core.register_task(function()
-    local backends = backends_that_wait_by_default()
-    while #backends > 0 do
-        for _, backend in ipairs(backends) do
-            follow_outage(backend)
+    for name, proxy in pairs(core.backends) do
+        local backup = proxy.servers["lb:wait"]
+        if backup and backup:get_stats().sid == DEFAULT_SERVER_ID then
+            default_waits[name] = new_default_wait(proxy, backup)
+        end
+    end
+    while next(default_waits) do
+        for _, default_wait in pairs(default_waits) do
+            follow_outage(default_wait)
         end
         core.msleep(OUTAGE_POLL_MS)
     end

@@ -26,8 +26,8 @@ Other details of the script:
 
 - `sleep` yields twice. ``coroutine.yield`` sleeps, so no line may come between it and the two calls above it,
   which set and protect the wake time. HAProxy also wakes a request that it is aborting. So after an early
-  wake, ``core.yield`` tests for that case: ``cpu_calls`` then stays the same. `POLL_MS` may change, but not
-  to 0. Test any other change with each supported version of HAProxy.
+  wake, ``core.yield`` tests for that case: ``cpu_calls`` then stays the same. The duration may change, but
+  not to 0. Test any other change with each supported version of HAProxy.
 - `is_old_worker` converts a boolean to text, because Lua gets either 1 or true (see `_CONVERSION`).
 - The last argument of `may_wait` and `is_below_limits` is the number of connections per waiting request: 2
   with the listener, and otherwise 1. The last argument of ``register_action`` counts the action's arguments.

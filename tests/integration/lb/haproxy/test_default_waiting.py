@@ -1,5 +1,6 @@
 """Without `wait_for_server`, requests wait through a short outage, and fail at once in a long outage."""
 
+import re
 import socket
 
 import pytest
@@ -8,6 +9,7 @@ from msgspec.structs import replace
 
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.show_servers import COLUMNS
+from lb.haproxy.backend.waiting.plan import MAX_DEFAULT_WAIT
 from lb.haproxy.backend.waiting.script import CUT_OFF_SLOTS, LISTENER_SLOTS
 from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.process.master_process import version_of
@@ -39,6 +41,27 @@ def start(site, *, outage_ms=None, **arguments):
     site.script = site.script.replace(PAUSE, f'core.Warning("{POLLED}") {PAUSE}')
     site.start(wait="", **arguments)
     eventually(lambda: POLLED in site.log.read_text(), what=site.log.read_text)
+
+
+def set_constant(site, name, value):
+    site.script, count = re.subn(rf"local {name} = \d+", f"local {name} = {value:.0f}", site.script)
+    assert count == 1
+
+
+def report_cut_off(site):
+    trio.run(HAProxy(site.files.sockets).runtime.set_listener_slots, ["web"], CUT_OFF_SLOTS)
+
+
+def expect_report_to_be_read(site):
+    eventually(lambda: site.row(WAIT_NAME)["slim"] == str(LISTENER_SLOTS))
+
+
+def store_outage(site, age):
+    """Write the state file, which says that the server `a` has been DOWN for `age` seconds."""
+    version, _, *rows = site.ask("show servers state web").splitlines()
+    fields = next(row.split() for row in rows if row.split()[3] == "a")
+    fields[COLUMNS.index("srv_time_since_last_change")] = str(int(age))
+    site.files.sockets.state_file.write_text(f"{version}\n{' '.join(fields)}\n")
 
 
 def expect_down(site):
@@ -89,17 +112,64 @@ def test_long_outage_ends_the_waits_and_shows_the_backend_as_down(site):
 def test_outage_of_unreachable_servers_has_its_own_time_until_they_recover(site):
     assert CUT_OFF_WINDOW in site.script
     site.script = site.script.replace(CUT_OFF_WINDOW, "CUT_OFF_WAIT_MS = 0 ")
+    set_constant(site, "REPORT_MS", 0)
     start(site, outage_ms=TIMEOUT * 2000)
     site.crash()
 
     def is_down_after_report():
-        trio.run(HAProxy(site.files.sockets).runtime.set_listener_slots, ["web"], CUT_OFF_SLOTS)
+        report_cut_off(site)
         return site.row("BACKEND")["status"] == "DOWN"
 
     eventually(is_down_after_report, what=site.log.read_text)
+    expect_report_to_be_read(site)
     site.applications["a"].start()
-    eventually(lambda: site.row(WAIT_NAME)["slim"] == str(LISTENER_SLOTS))
+    eventually(lambda: site.row(WAIT_NAME)["status"] != "MAINT")
     assert site.after_waiting(site.send).status == 200
+
+
+def start_with_full_listener(site, *, is_cut_off=True, **arguments):
+    """Start `site` with a listener that has no room for any request."""
+    assert f"MAX_DEFAULT_WAIT_MS = {MAX_DEFAULT_WAIT * 1000:.0f} " in site.script
+    set_constant(site, "MAX_DEFAULT_WAIT_MS", arguments.pop("deadline_ms", TIMEOUT * 2000))
+    for name in ("MAX_PER_BACKEND", "MAX_BEFORE_OVERFLOW"):
+        set_constant(site, name, 0)
+    for name in ("REPORT_MS", "CUT_OFF_WAIT_MS"):
+        set_constant(site, name, TIMEOUT * 2000)
+    start(site, outage_ms=TIMEOUT * 2000, **arguments)
+    if is_cut_off:
+        report_cut_off(site)
+        expect_report_to_be_read(site)
+
+
+@pytest.mark.parametrize("is_noticed", [True, False])
+def test_request_to_unreachable_servers_waits_although_the_listener_is_full(site, is_noticed):
+    start_with_full_listener(site)
+    site.crash(is_noticed=is_noticed)
+    pending = site.send("POST", "/order", b"1")
+    eventually(lambda: site.row("BACKEND")["scur"] != "0" and site.row("a")["status"] == "DOWN")
+    site.applications["a"].start()
+    assert pending.result().status == 200
+    assert site.applications["a"].paths == ["/order"]
+    assert "x-gossip-wait" not in str(site.applications["a"].requests).lower()
+
+
+def test_request_beyond_the_listener_outlasts_a_reload(site):
+    start_with_full_listener(site)
+    site.crash()
+    pending = site.send()
+    eventually(lambda: site.row("BACKEND")["scur"] == "1")
+    store_outage(site, age=0)
+    site.reload(["a"])
+    site.expect_waiting(1)
+    site.applications["a"].start()
+    assert pending.result().status == 200
+
+
+@pytest.mark.parametrize("arguments", [{"is_cut_off": False}, {"deadline_ms": 200}], ids=str)
+def test_full_listener_rejects_in_other_outages_and_at_the_deadline(site, arguments):
+    start_with_full_listener(site, **arguments)
+    site.crash()
+    assert site.send().result().status == 503
 
 
 def test_backend_that_has_never_had_a_server_does_not_wait(site):
@@ -123,10 +193,7 @@ def test_reload_does_not_restart_the_wait_but_a_recovery_does(site):
 def test_reload_continues_the_wait_of_a_recent_outage(site, age, is_recent):
     start(site, outage_ms=TIMEOUT * 2000)
     site.crash()
-    version, _, *rows = site.ask("show servers state web").splitlines()
-    fields = next(row.split() for row in rows if row.split()[3] == "a")
-    fields[COLUMNS.index("srv_time_since_last_change")] = str(int(age))
-    site.files.sockets.state_file.write_text(f"{version}\n{' '.join(fields)}\n")
+    store_outage(site, age)
     site.reload(["a"])
     if not is_recent:
         expect_down(site)

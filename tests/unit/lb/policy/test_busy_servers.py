@@ -69,7 +69,7 @@ def test_only_the_last_servers_of_a_backend_survive_timeouts(rows, kept):
 
 @pytest.mark.parametrize(("state", "kept"), [(SLOW, [A]), (SLOW_DOWN, [A]), (UNREACHABLE, []), (CUT_OFF, [])])
 def test_requests_that_can_wait_are_not_sent_to_an_unreachable_last_server(state, kept):
-    assert kept_after(in_http_mode(HEALTHY), in_http_mode(state), requests_wait=True) == kept
+    assert kept_after(in_http_mode(HEALTHY), in_http_mode(state), waits_if_unreachable=True) == kept
 
 
 def test_an_unreachable_last_server_is_kept_until_haproxy_has_loaded_the_default_wait():
@@ -82,15 +82,16 @@ def test_an_unreachable_last_server_is_kept_until_haproxy_has_loaded_the_default
         pytest.param((CUT_OFF, CUT_OFF), 1, ["web"], id="all are cut off"),
         pytest.param((CUT_OFF, REFUSED), 1, ["web"], id="the last one is cut off"),
         pytest.param((CUT_OFF, CUT_OFF), int(MAX_UNREACHABLE_TIME) + 1, [], id="they have long been cut off"),
-        pytest.param((CUT_OFF, HEALTHY), 1, [], id="one is cut off"),
+        pytest.param((UNREACHABLE, HEALTHY), 1, ["web"], id="the first check has timed out"),
         pytest.param((REFUSED, REFUSED), 1, [], id="all have crashed"),
         pytest.param((row("MAINT", "L4TOUT"), REFUSED), 1, [], id="it would not return"),
     ],
 )
-def test_the_default_wait_is_prolonged_if_the_last_servers_are_unreachable(rows, seconds, cut_off):
+def test_the_default_wait_is_prolonged_if_servers_are_unreachable(rows, seconds, cut_off):
     samples = [in_http_mode(HEALTHY, HEALTHY), *[in_http_mode(*rows)] * seconds]
-    assert actions_after(*samples, by_default=["web"], requests_wait=True).cut_off == cut_off
-    assert actions_after(*samples, requests_wait=True).cut_off == []
+    assert actions_after(*samples, by_default=["web"], waits_if_unreachable=True).cut_off == cut_off
+    assert actions_after(*samples, waits_if_unreachable=True).cut_off == []
+    assert actions_after(*samples, by_default=["web"]).cut_off == []
 
 
 @pytest.mark.parametrize(
@@ -161,7 +162,7 @@ def test_timeouts_alone_never_empty_a_backend(a, b, seconds, waits):
     else:
         kept_states = {"slow"} if waits or seconds > 30 else {"slow", "unreachable"}
     samples = [in_http_mode(HEALTHY, HEALTHY), *[in_http_mode(STATES[a], STATES[b])] * seconds]
-    kept = kept_after(*samples, requests_wait=waits)
+    kept = kept_after(*samples, waits_if_unreachable=waits)
     assert kept == [name for name, state in ((A, a), (B, b)) if state in kept_states]
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from lb.haproxy.backend.traits import marks_down_on_error, waits_for_server
+from lb.haproxy.backend.traits import marks_down_on_error, read_rules, waits_for_server
 from lb.haproxy.backend.waiting.passes import DEFAULT_SERVER_ID
 from lb.haproxy.backend.waiting.script import SCRIPT, loads_script
 from lb.haproxy.config.parsed_config import parse_config
@@ -14,6 +14,7 @@ from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.renderer import Renderer, default_template
 from lb.haproxy.render.variables import HostFacts
+from lb.policy.traffic.inputs import Eject
 from tests.support.rendering import RELEASED_TEMPLATE
 from tests.unit.lb.render.backend_harness import PLAN
 from tests.unit.lb.render.sample_configs import ORDINARY, plan
@@ -108,13 +109,27 @@ def test_lines_in_the_other_files_of_haproxy_count(text, waiting):
         ({"lines": ("default-server slowstart 30s",)}, False),
         ({"health_check_interval": "2s"}, True),
         ({"health_check_interval": "10s", "wait_for_server": "30s"}, True),
+        ({"timeout_server": "8s"}, False),
+        ({"timeout_server": "12s"}, True),
+        ({"lines": ("timeout server 0",)}, True),
+        ({"timeout_server": "8s", "wait_for_server": "5s"}, True),
+        ({"lines": ("http-request return status 200 if { path /ping }",)}, False),
+        ({"lines": ("http-request deny if { path /admin }",)}, True),
     ],
     ids=str,
 )
-def test_one_refused_connection_does_not_mark_down_a_server_that_would_return_slowly(api, marks_down):
-    proxy = parse_config(renderer(api).render(PLAN)).proxies["api"]
-    assert waits_for_server(proxy)
-    assert marks_down_on_error(proxy) is marks_down
+def test_one_failed_connection_marks_a_server_down_only_if_waiting_loses_nothing(api, marks_down):
+    config = parse_config(renderer(api).render(PLAN))
+    assert waits_for_server(config.proxies["api"])
+    assert marks_down_on_error(config.proxies["api"]) is marks_down
+    assert read_rules(config, {"api": Eject.DEAD})["api"].waits_if_unreachable is marks_down
+
+
+def test_setting_lets_requests_wait_for_unreachable_servers_even_without_the_mark_down():
+    api = {"wait_for_server": "30s", "lines": ("default-server inter 5s",)}
+    config = parse_config(renderer(api).render(PLAN))
+    assert not marks_down_on_error(config.proxies["api"])
+    assert read_rules(config, {"api": Eject.DEAD})["api"].waits_if_unreachable
 
 
 @pytest.mark.parametrize(
