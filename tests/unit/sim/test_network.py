@@ -63,7 +63,6 @@ def test_each_packet_is_lost_independently():
         wire.send(number)
     wire.schedule.run(1.0)
     assert 700 < len(wire.arrived) < 800
-    assert wire.network.lost == 1000 - len(wire.arrived)
 
 
 def test_bursty_loss_drops_consecutive_packets():
@@ -84,7 +83,6 @@ def test_a_duplicated_packet_arrives_twice():
     wire.send("x")
     wire.schedule.run(1.0)
     assert [name for name, _ in wire.arrived] == ["x", "x"]
-    assert wire.network.duplicated == 1
 
 
 def test_reordered_packets_are_overtaken():
@@ -145,10 +143,11 @@ def test_held_packets_beyond_the_limit_are_dropped():
     fault = wire.impose(hold=True)
     fault.held = [("a", "b", 1, lambda: None)] * (MAX_HELD - 1)
     wire.send("last that fits")
-    assert wire.network.lost == 0
     wire.send("one too many")
-    assert wire.network.lost == 1
     assert len(fault.held) == MAX_HELD
+    wire.network.lift(fault)
+    wire.schedule.run(1.0)
+    assert [name for name, _ in wire.arrived] == ["last that fits"]
 
 
 def test_lift_all_ends_faults_but_keeps_permanent_conditions():
@@ -176,7 +175,6 @@ def test_packets_queue_for_bandwidth_and_are_dropped_when_the_queue_is_full():
         wire.send(number)
     wire.schedule.run(5.0)
     assert [round(at, 3) for _, at in wire.arrived] == [0.11, 0.21, 0.31]
-    assert wire.network.lost == 7
 
 
 def test_a_packet_at_the_size_limit_passes_and_one_byte_more_is_lost():
