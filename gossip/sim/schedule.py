@@ -31,10 +31,6 @@ class Schedule:
         self._starts: list[float] = []  # a heap of the keys of `_buckets`
         self._serial = 0
 
-    def __len__(self) -> int:
-        """Return the number of pending events."""
-        return len(self._heap) + sum(map(len, self._buckets.values()))
-
     def at(self, time: float, action: Action) -> None:
         """Schedule `action` for `time`, or for the current time if `time` is in the past."""
         self._serial += 1

@@ -78,10 +78,6 @@ class MemberHistory:
         self._cases: dict[str, Case] = {}
         self._count = 0  # total number of entries in all cases
 
-    def __len__(self) -> int:
-        """Return the total number of entries."""
-        return self._count
-
     def __iter__(self) -> Iterator[tuple[str, Case]]:
         """Iterate over (member name, case) pairs, starting with the least recently updated."""
         return iter(self._cases.items())

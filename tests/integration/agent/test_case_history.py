@@ -35,6 +35,10 @@ def kinds(history: MemberHistory, name: str) -> list[str]:
     return [entry.kind for entry in case.entries] if case else []
 
 
+def count_entries(history: MemberHistory) -> int:
+    return sum(len(case.entries) for _, case in history)
+
+
 def test_history_lists_all_events_in_order():
     history = MemberHistory()
     n1 = member("n1")
@@ -66,17 +70,17 @@ def test_healthy_member_has_no_history(effect):
     history = MemberHistory()
     history.observe([effect(member("n1"))], 1.0)
     assert history.case("n1") is None
-    assert len(history) == 0
+    assert count_entries(history) == 0
 
 
 def test_only_the_latest_entries_per_member_are_kept():
     history = MemberHistory()
     for at in range(MAX_ENTRIES_PER_MEMBER):
         history.observe([suspected("n1")], float(at))
-    assert len(history) == MAX_ENTRIES_PER_MEMBER
+    assert count_entries(history) == MAX_ENTRIES_PER_MEMBER
     assert history.case("n1").forgotten == 0
     history.observe([suspected("n1")], 99.0)
-    assert len(history) == MAX_ENTRIES_PER_MEMBER
+    assert count_entries(history) == MAX_ENTRIES_PER_MEMBER
     assert history.case("n1").forgotten == 1
     assert [entry.at for entry in history.case("n1").entries][::31] == [1.0, 99.0]
 
@@ -85,9 +89,9 @@ def test_least_recently_changed_history_is_evicted():
     history = MemberHistory()
     for number in range(MAX_ENTRIES):
         history.observe([suspected(f"n{number}")], 1.0)
-    assert len(history) == MAX_ENTRIES
+    assert count_entries(history) == MAX_ENTRIES
     assert kinds(history, "n0") == ["suspected"]
     history.observe([suspected("n0")], 2.0)  # not the oldest any more, but one entry too many
     assert kinds(history, "n0") == ["suspected"] * 2
     assert history.case("n1") is None
-    assert len(history) == MAX_ENTRIES
+    assert count_entries(history) == MAX_ENTRIES

@@ -32,7 +32,8 @@ def test_event_that_is_not_due_stays_pending():
     schedule.run(1.9)
     assert not seen
     assert schedule.next() == 2.0
-    assert len(schedule) == 1
+    schedule.run(9.0)
+    assert seen == ["late"]
 
 
 def test_event_in_the_past_runs_immediately_without_rewinding_the_clock():
@@ -54,8 +55,9 @@ def test_the_order_of_events_does_not_depend_on_how_far_ahead_they_were_schedule
         now += advance
         schedule.run(now * unit)
         assert seen == sorted(each for each in events if each[0] <= schedule.now)
-        assert len(schedule) == len(events) - len(seen)
         assert schedule.next() == min((at for at, _ in events if at > schedule.now), default=float("inf"))
+    schedule.run(float("inf"))
+    assert seen == sorted(events)
 
 
 def test_an_event_at_infinity_delays_no_other_event():
