@@ -58,7 +58,7 @@ def test_exception_in_protocol_code_is_reported_as_a_failure():
             if now == 5.0:
                 del trial.cluster.hosts["n1"].node.swim.deadlines
 
-    trial.watch(lambda _: Sabotage())
+    trial.cluster.observers.append(Sabotage())
     outcome = trial.run()
     assert outcome.failure.rule == NO_EXCEPTION
     assert "AttributeError" in outcome.failure.detail

@@ -27,7 +27,7 @@ PARTITION = CRASH.replace('"crash"\nnode = "n1"', '"partition"\none = ["n1"]\nfo
 def watched(text, about=""):
     beliefs = Beliefs(about)
     trial = ScenarioRun(read_scenario(text))
-    trial.watch(lambda _: beliefs)
+    trial.cluster.observers.append(beliefs)
     outcome = trial.run()
     assert outcome.failure is None
     return beliefs, outcome.ended
