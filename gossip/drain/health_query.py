@@ -3,9 +3,12 @@
 The response to `HEALTH` has one line per backend or other problem, worst first. The response to `HOST_HEALTH`
 has one line for each server of the member that sent the query. A line is a severity, a space, and a text for
 operators, such as ``critical api: 0 of 2 servers healthy``.
+
+A response that lacks room for all its lines ends with a count of the others. The count is an ordinary line,
+so agents of every release show it.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -80,8 +83,7 @@ def encode_health(lines: Iterable[HealthLine]) -> bytes:
     ordered = worst_first(lines)
     response = b""
     for position, line in enumerate(ordered):
-        omitted = f"{len(ordered) - position} more; run 'gossip-lb status' on the load balancer"
-        last_line = _encode(line.severity, omitted)
+        last_line = _encode_omitted(line.severity, len(ordered) - position)
         # Keep room for the next count. It fits in this room, because no later severity has a longer name.
         if len(response) + len(_encode(*line)) + len(last_line) > MAX_RESPONSE_BYTES:
             return response + last_line
@@ -95,15 +97,15 @@ def decode_health(payload: bytes) -> list[HealthLine]:
 
 
 def encode_notes(notes: HostNotes) -> bytes:
-    """Return a response with those lines that fit into `MAX_RESPONSE_BYTES`."""
+    """Return a response with the lines that fit into `MAX_RESPONSE_BYTES`. A note counts the others."""
     lines = [_encode("port", str(port)) for port in notes.unconnected_ports]
-    return _those_that_fit([*lines, *(_encode("note", text) for text in notes.texts)])
+    return _those_that_fit([*lines, *(_encode("note", text) for text in notes.texts)], "note")
 
 
 def encode_facts(texts: Iterable[str], highlight: str = "") -> bytes:
-    """Return a response with a `highlight` for the first line, and the facts that fit next to it."""
+    """Return a response with the first line's `highlight`, the facts that fit, and a count of the rest."""
     lines = [_encode("highlight", highlight)] if highlight else []
-    return _those_that_fit([*lines, *(_encode("fact", text) for text in texts)])
+    return _those_that_fit([*lines, *(_encode("fact", text) for text in texts)], "fact")
 
 
 def decode_facts(payload: bytes) -> tuple[str, list[str]]:
@@ -113,12 +115,22 @@ def decode_facts(payload: bytes) -> tuple[str, list[str]]:
     return highlight, [text for word, _, text in lines if word == "fact"]
 
 
-def _those_that_fit(lines: Iterable[bytes]) -> bytes:
-    response = b""
+def _those_that_fit(lines: Sequence[bytes], word: str) -> bytes:
+    """Join `lines`. If some do not fit, a last line that begins with `word` counts them."""
+    if sum(map(len, lines)) <= MAX_RESPONSE_BYTES:
+        return b"".join(lines)
+    response, omitted = b"", 0
+    room = MAX_RESPONSE_BYTES - len(_encode_omitted(word, len(lines)))
     for line in lines:
-        if len(response) + len(line) <= MAX_RESPONSE_BYTES:
+        if len(response) + len(line) <= room:
             response += line
-    return response
+        else:
+            omitted += 1
+    return response + _encode_omitted(word, omitted)
+
+
+def _encode_omitted(word: str, count: int) -> bytes:
+    return _encode(word, f"{count} more; run 'gossip-lb status' on the load balancer")
 
 
 def decode_notes(payload: bytes) -> HostNotes:

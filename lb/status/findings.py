@@ -30,6 +30,7 @@ from lb.status.server_history import ServerEvent, ServerState
 MAX_HEADLINE_PARTS = 3
 """Findings that the headline names. Further findings are only counted."""
 MAX_NOTES = 20
+"""Findings with the severity OK that the status lists. Further ones are only counted."""
 MIN_REQUESTS = 10
 """Fewer requests say nothing about the application."""
 MIN_OUTAGES, OUTAGE_WINDOW = 3, 600.0
@@ -100,8 +101,15 @@ def with_backends(
     return (
         *(replace(each, is_in_headline=True) for each in problems[:MAX_HEADLINE_PARTS]),
         *problems[MAX_HEADLINE_PARTS:],
-        *[each for each in others if each.severity is Severity.OK][:MAX_NOTES],
+        *_limited([each for each in others if each.severity is Severity.OK]),
     )
+
+
+def _limited(causes: Sequence[FindingRow]) -> Sequence[FindingRow]:
+    if len(causes) <= MAX_NOTES:
+        return causes
+    text = f"the status lists only {MAX_NOTES} of {len(causes)} notes"
+    return (*causes[:MAX_NOTES], FindingRow(causes[MAX_NOTES].kind, "", text))
 
 
 def _explains(finding: FindingRow, backend: BackendHealth) -> bool:
@@ -133,7 +141,7 @@ def notes(findings: Iterable[FindingRow]) -> tuple[NoteRow, ...]:
         for each in findings
         if each.kind in tuple(NoteKind)
     ]
-    return tuple(sorted(rows, key=lambda row: bool(row.backend))[:MAX_NOTES])
+    return tuple(sorted(rows, key=lambda row: bool(row.backend)))
 
 
 def backend_findings(

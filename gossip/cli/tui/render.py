@@ -147,8 +147,13 @@ def render_plain(cluster: Overview, width: int, traffic: TrafficReport = NO_TRAF
 
 def _backends(traffic: TrafficReport, room: int, width: int, paint: Paint) -> list[str]:
     """Return a line for each backend that fits into `room`. The first line names the load balancer."""
+    shown, room = traffic.lines, max(2, room)
+    if len(shown) > room:
+        *kept, first_omitted = shown[:room]
+        # There is no count, because the last line of the report may itself stand for several backends.
+        shown = (*kept, first_omitted._replace(text="and more; run 'gossip status'"))
     lines: list[str] = []
-    for severity, summary in traffic.lines[: max(1, room)]:
+    for severity, summary in shown:
         text = fit(printable(f"{severity.upper():8}  {summary}"), width).rstrip()
         source = f"at {printable(traffic.source)}" if traffic.source and not lines else ""
         lines.append((paint(severity, text) + fit(source, max(0, width - len(text)), right=True)).rstrip())

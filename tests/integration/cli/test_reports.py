@@ -23,7 +23,7 @@ class Agent:
 
     def __init__(self, capsys):
         self.balancers, self.acks, self.queries = (BALANCER,), ["lb"], []
-        self.note = "a cause"
+        self.note, self.facts = "a cause", ["9 responses/s"]
         self._capsys = capsys
 
     def output(self, *words, code=0):
@@ -48,7 +48,7 @@ class Agent:
         self.queries.append(query)
         payload = encode_health([HealthLine(Severity.OK, "shop")])
         if query.payload == FACTS:
-            payload = encode_facts(["9 responses/s"], "4xx rose")
+            payload = encode_facts(self.facts, "4xx rose")
         yield from (QueryRecord("ack", name) for name in self.acks)
         yield from (QueryRecord("response", each.name, payload) for each in self.balancers)
         yield QueryRecord("done")
@@ -64,6 +64,14 @@ def test_status_shows_the_notes_and_the_recent_traffic(agent):
     assert text.startswith(
         "OK: shop, but 4xx rose\naccording to lb\nnote: a cause\n\nrecent traffic\n  9 responses/s\n"
     )
+
+
+def test_status_counts_the_backends_whose_traffic_it_omits(agent):
+    agent.facts = [f"b{number}: no recent responses" for number in range(64)]
+    *shown, last = json.loads(agent.output("status", "--format=json"))["facts"]
+    assert shown == agent.facts[: len(shown)]
+    assert last == f"{64 - len(shown)} more; run 'gossip-lb status' on the load balancer"
+    assert f"  {shown[-1]}\n  {last}\n" in agent.output("status")
 
 
 def test_note_does_not_repeat_the_first_line(agent):

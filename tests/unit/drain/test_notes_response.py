@@ -10,17 +10,23 @@ from gossip.drain.health_query import (
     encode_notes,
 )
 
+ONE_MORE = "1 more; run 'gossip-lb status' on the load balancer"
 
-def test_a_note_stays_one_line_and_a_long_note_is_left_out():
+
+def test_a_note_stays_one_line_and_a_long_note_is_counted():
     response = encode_notes(HostNotes([80], ["x" * MAX_RESPONSE_BYTES, "a\ncritical b"]))
-    assert decode_notes(response) == ([80], ["a critical b"])
+    assert decode_notes(response) == ([80], ["a critical b", ONE_MORE])
     assert decode_health(response) == []
 
 
 def test_lines_share_800_bytes():
     first, second = "x" * 394, "y" * 394  # each makes a line of 400 bytes
-    assert decode_facts(encode_facts([first, second, "z"])) == ("", [first, second])
-    assert decode_facts(encode_facts([first, f"{second}y", "z"])) == ("", [first, "z"])
+    assert decode_facts(encode_facts([first, second])) == ("", [first, second])
+    assert decode_facts(encode_facts([first, second, "z"])) == ("", [first, "z", ONE_MORE])
+
+
+def test_count_of_omitted_lines_fits_too():
+    assert max(len(encode_facts(["x" * length, "y" * 200])) for length in range(700, 800)) == 800
 
 
 def test_other_lines_are_skipped():
@@ -30,5 +36,5 @@ def test_other_lines_are_skipped():
 
 def test_facts_fit_their_limit_and_an_older_response_has_none():
     response = encode_facts(["x" * MAX_RESPONSE_BYTES, "a\ncritical b"])
-    assert (decode_facts(response), decode_health(response)) == (("", ["a critical b"]), [])
+    assert (decode_facts(response), decode_health(response)) == (("", ["a critical b", ONE_MORE]), [])
     assert decode_facts(b"ok web at 10.0.0.1:80: gets 50% of the requests\n") == ("", [])

@@ -13,6 +13,7 @@ from lb.policy.plan import Server
 from lb.policy.traffic.report import JudgeReport, Kept
 from lb.policy.view import Check, CheckState, Responses, ServerName, ServerView, Traffic, WorkerView
 from lb.status.findings import (
+    MAX_NOTES,
     backend_findings,
     check_findings,
     edit_findings,
@@ -21,7 +22,7 @@ from lb.status.findings import (
     slow_server_findings,
     with_backends,
 )
-from lb.status.model import FindingRow
+from lb.status.model import FindingRow, NoteKind
 from lb.status.peer_routing import routing_findings, summarize_routing
 from lb.status.recent_changes import PastChange
 from lb.status.server_history import ServerEvent, ServerState
@@ -69,6 +70,14 @@ FAILING = {"is_failing": True}
 def test_traffic_has_at_most_the_expected_note(sent, facts, expected):
     found = backend_findings(replace(WEB, recent=sent, from_servers=sent, **facts), [], 0)
     assert [str(expected) in note.note for note in found] == ([True] if expected else [])
+
+
+def test_notes_beyond_the_limit_are_counted():
+    causes = [FindingRow(NoteKind.FLAPPING, f"b{number}", "a cause") for number in range(MAX_NOTES + 1)]
+    assert with_backends([], causes[:-1], {}.get) == tuple(causes[:-1])
+    count, *shown = notes(with_backends([], causes, {}.get))
+    assert count.text == "the status lists only 20 of 21 notes"
+    assert [each.text for each in shown] == ["a cause"] * MAX_NOTES
 
 
 def test_backend_whose_servers_have_gone_is_not_blamed_on_the_service_name():
