@@ -119,8 +119,9 @@ class ErrorRates:
         for name in self._retried_at.keys() - view.servers.keys():
             del self._retried_at[name]
         # A deploy passes through maintenance. The next release must not be blamed for earlier errors.
+        maintenance = Traffic.MAINTENANCE  # Python 3.11 looks up the members of an enum slowly
         for name, server in view.servers.items():
-            if server.traffic is Traffic.MAINTENANCE and name in self._buckets:
+            if server.traffic is maintenance and name in self._buckets:
                 self._buckets[name].clear()
 
     def total(self, subject: Subject) -> Responses:

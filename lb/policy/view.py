@@ -81,6 +81,10 @@ class CheckState(Enum):
     FAILED = auto()  # any other failure, such as a wrong HTTP status
 
 
+_PASSED = CheckState.PASSED
+_TIMED_OUT = CheckState.UNREACHABLE, CheckState.SLOW
+
+
 class Check(Struct, frozen=True, gc=False):
     """The last health check. A server that a command has marked down may still show one that passed."""
 
@@ -111,7 +115,7 @@ class Check(Struct, frozen=True, gc=False):
     @property
     def has_timed_out(self) -> bool:
         """Whether the check got no reaction at all."""
-        return self.state in (CheckState.UNREACHABLE, CheckState.SLOW)
+        return self.state in _TIMED_OUT
 
     @property
     def cannot_connect(self) -> bool:
@@ -128,7 +132,7 @@ class Check(Struct, frozen=True, gc=False):
     @property
     def is_redirect(self) -> bool:
         """Whether the check passed with a redirect, which proves little about the application."""
-        return self.state is CheckState.PASSED and 300 <= (self.http_status or 0) < 400
+        return self.state is _PASSED and 300 <= (self.http_status or 0) < 400
 
 
 class AttemptCounters(Struct, frozen=True, gc=False):

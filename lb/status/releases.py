@@ -56,7 +56,7 @@ def deploy_findings(
     stopped: Sequence[StoppedRelease], members: Collection[MemberState]
 ) -> Iterator[FindingRow]:
     """Yield a finding for each `stopped` release, and one for the failed deploys that those leave out."""
-    holds = ((member, hold) for member in members if member.is_present for hold in member.holds)
+    holds = ((member, hold) for member in members for hold in member.holds if member.is_present)
     failed = {(member.name, hold.release) for member, hold in holds if hold.phase is Phase.FAILED}
     for each in stopped:
         force = command_line("gossip", "deploy", "--force", f"--release={each.release}", "--", "COMMAND")

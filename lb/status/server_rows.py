@@ -8,7 +8,7 @@ from operator import itemgetter
 from gossip.drain.health_query import HealthLine, Severity, percent
 from gossip.serf.members import MemberStatus
 from gossip.serf.node import SerfNode
-from gossip.system.wall_clock import MILLISECONDS, WallClock, duration
+from gossip.system.wall_clock import MILLISECONDS, WallClock
 from gossip.text.phrases import counted, duration_text
 from lb.policy.assessment import AssessedPoll
 from lb.policy.decision import Note, Topic
@@ -74,7 +74,7 @@ class ServerRows:
         member, view = self._decisions.members.get(server.member), self._servers.get(name)
         status = "none" if member is None else _GOSSIP_STATES[member.status]
         member_since = 0 if member is None else self._clock.moment(member.changed_at)
-        view_since = 0 if view is None else self._clock.now - duration(view.unchanged_for)
+        view_since = 0 if view is None else self._clock.now - view.unchanged_for * MILLISECONDS
         recent, is_calm = self._recent(name), self._is_calm(server, view)
         return ServerRow(
             backend=server.backend,
