@@ -96,6 +96,7 @@ class Check(Struct, frozen=True, gc=False):
     is_running: bool = False  # the next check is in progress
     is_changing: bool = False  # the result contradicts the server's state, and further checks will decide
     is_agent_down: bool = False  # the server is down because its agent check says so
+    is_silent: bool = False  # the attempt to connect timed out; without a route, it fails at once
 
     @property
     def exists(self) -> bool:

@@ -94,14 +94,15 @@ class BusyServers:
 
 
 def is_cut_off(backend: BackendRecord, now: float) -> bool:
-    """Return whether the requests of `backend` may soon have to wait because its servers are unreachable.
+    """Return whether the requests of `backend` may soon have to wait because its hosts are silent.
 
-    One health check is enough, so that HAProxy gets the report before the first request times out.
+    One health check is enough, so that HAProxy gets the report before the first request times out. Without a
+    route to the host, attempts to connect fail at once, so the usual wait already saves more requests.
     """
     if not backend.rules.waits_if_unreachable:
         return False
-    expected = (each for each in backend.troubled if not each.view.is_drained)
-    return any(0 <= now - each.unreachable_since < MAX_UNREACHABLE_TIME for each in expected)
+    silent = (each for each in backend.troubled if each.view.check.is_silent and not each.view.is_drained)
+    return any(now < each.unreachable_since + MAX_UNREACHABLE_TIME for each in silent)
 
 
 def is_substitute(server: ServerView) -> bool:

@@ -45,12 +45,9 @@ DEFAULT_SERVER_ID = SERVER_ID - 1
 """The backup server's ID if its backend waits by default. HAProxy 2.6 cannot give a script arguments."""
 _ID_HEADER = "X-Gossip-Wait"  # gives the listener a request's ID, and the server that its cookie names
 _SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"
-SERVES_WITHOUT_SERVER = re.compile(
-    r"http-request (return|redirect|cache-use|use-service|lua\.)|stats |option persist|force-persist"
-)
-"""Matches the lines that can serve a request although no server is UP."""
 _NEEDS_NO_SERVER = re.compile(
-    f"{SERVES_WITHOUT_SERVER.pattern}|http-request (deny|tarpit|reject|silent-drop|auth)"
+    r"http-request (return|redirect|cache-use|use-service|lua\.)|stats |option persist|force-persist"
+    r"|http-request (deny|tarpit|reject|silent-drop|auth)"
 )
 """Matches the lines that can end a request although no server is UP."""
 
@@ -145,8 +142,7 @@ def _reject_without_script(proxy: Proxy) -> Iterator[str]:
     draining server that its cookie names. Only the 401 of `basic_auth` becomes a 503, so that rejections stay
     cheap for a site with a password.
     """
-    lines = (line for line in proxy.effective_lines if not is_password_rule(line))
-    if any(_NEEDS_NO_SERVER.match(line.directive) for line in lines):
+    if responds_without_server(proxy):
         return
     yield "# A cookie can still reach a draining server. This ACL says that the request cannot: either the"
     yield "# only free slots are the backup server's maxconn plus maxqueue, so nothing drains, or the"
@@ -159,6 +155,12 @@ def _reject_without_script(proxy: Proxy) -> Iterator[str]:
     yield "# A stopping worker passes its requests on to the new worker instead."
     is_at_limit = f"{script.has_just_rejected(proxy.section.name)} !{{ stopping }}"
     yield f"http-request return status 503 default-errorfiles if {WILL_WAIT} {is_at_limit} {acl}"
+
+
+def responds_without_server(proxy: Proxy) -> bool:
+    """Return whether a rule other than that of `basic_auth` can end a request although no server is UP."""
+    lines = (line for line in proxy.effective_lines if not is_password_rule(line))
+    return any(_NEEDS_NO_SERVER.match(line.directive) for line in lines)
 
 
 def _extend_server_timeout(proxy: Proxy, listener: Listener) -> Iterator[str]:

@@ -13,10 +13,11 @@ from hashlib import sha256
 from msgspec import Struct
 
 from lb.haproxy.backend.choices import affinity_of
+from lb.haproxy.backend.defaults import RETRIES
 from lb.haproxy.backend.waiting import script
 from lb.haproxy.backend.waiting.blockers import find_blockers, free_counters, state_fetches
 from lb.haproxy.backend.waiting.listener import SHARED_LINES, Listener, limits_rule, listener_lines
-from lb.haproxy.backend.waiting.passes import SERVES_WITHOUT_SERVER, abort_option, backend_lines
+from lb.haproxy.backend.waiting.passes import abort_option, backend_lines, responds_without_server
 from lb.haproxy.config.parser import WAIT_NAME, Line, Section, unquoted
 from lb.haproxy.config.proxy import Proxy, proxies_of, seconds_of
 from lb.policy.traffic.inputs import Affinity
@@ -25,8 +26,8 @@ MAX_BACKLOG = 1000
 """The most connections of one backend that the kernel queues for the listener."""
 MAX_DEFAULT_WAIT = 20.0
 """Seconds that one request waits by default, at most. Without the wait, its attempts to connect take 16 s."""
-MIN_SERVER_TIMEOUT = 12.0
-"""Seconds for which a request keeps connecting after its first connect timeout, with the default retries."""
+MIN_TIMEOUT = MAX_DEFAULT_WAIT + 10.0
+"""Seconds of ``timeout client`` and ``timeout server`` with room for the default wait and a response."""
 _IF_EARLY_VERSION = ".if !version_atleast(3.0)"
 DEFAULTS_LINES = (
     "# wait_for_server: before HAProxy 3.0, frontends need this option to notice that a client has left.",
@@ -83,7 +84,8 @@ def plan_waiting(
     fetches = state_fetches(sections)
     counting_lines = {each.backend: each.line for each in fetches if each.counts_servers}
     site = _site_id(sections, directory)
-    backlog = _backlog(sections, backends=len(by_default) + sum(seconds > 0 for seconds in waits.values()))
+    maxconns = _global_maxconns(sections)
+    backlog = _backlog(maxconns, backends=len(by_default) + sum(seconds > 0 for seconds in waits.values()))
     all_frontends = [each for each in proxies_of(sections) if each.section.keyword in ("frontend", "listen")]
     plans = {}
     for proxy in proxies:
@@ -103,7 +105,7 @@ def plan_waiting(
                 lines,
                 tuple(listener_lines(proxy, listener)),
                 is_default=is_default,
-                replaces_retries=has_own_wait or _waits_as_well_as_it_retries(proxy),
+                replaces_retries=has_own_wait or _waits_as_well_as_it_retries(proxy, frontends, maxconns),
             )
         elif has_own_wait and blocker is not None:
             plans[name] = _wait_in_backend(proxy, milliseconds, frontends, blocker)
@@ -130,17 +132,22 @@ def frontend_rules(longest_wait: float, timeout_client: str) -> tuple[str, ...]:
     return ".if version_atleast(2.9)", rule, ".endif"
 
 
-def _waits_as_well_as_it_retries(proxy: Proxy) -> bool:
-    """Return whether the default wait saves each request that further attempts to connect would save.
+def _waits_as_well_as_it_retries(proxy: Proxy, frontends: Sequence[Proxy], maxconns: Sequence[int]) -> bool:
+    """Return whether the default wait saves each request that further attempts to reach a silent host would.
 
-    The wait of a request that has tried a server counts towards ``timeout server``. And if the listener is
-    full, requests wait before the operator's rules, so a rule that needs no server would respond late.
+    Unlike those attempts, a wait can count towards the timeouts, use a second connection, and delay the
+    operator's rules. It also has a fixed length.
     """
-    timeout = proxy.find("timeout", "server")
-    seconds = seconds_of(timeout.words[-1]) if timeout else None
-    if seconds and seconds < MIN_SERVER_TIMEOUT:
+    timeouts = [proxy.find("timeout", "server"), *(each.find("timeout", "client") for each in frontends)]
+    seconds = (seconds_of(line.words[-1]) for line in timeouts if line)
+    if any(each and each < MIN_TIMEOUT for each in seconds):  # 0 means no timeout
         return False
-    return not any(SERVES_WITHOUT_SERVER.match(line.directive) for line in proxy.effective_lines)
+    if maxconns or any(each.find("maxconn") for each in frontends):
+        return False
+    retries = proxy.find("retries")
+    if retries and retries.words[-1].isdecimal() and int(retries.words[-1]) > RETRIES:
+        return False
+    return not responds_without_server(proxy)
 
 
 def _can_route(frontend: Proxy, backend: str) -> bool:
@@ -150,16 +157,21 @@ def _can_route(frontend: Proxy, backend: str) -> bool:
     return any(target == backend or "%" in target for target in targets)
 
 
-def _backlog(sections: Sequence[Section], backends: int) -> int:
+def _global_maxconns(sections: Sequence[Section]) -> list[int]:
+    """Return the limits of the global ``maxconn`` lines. With 0, HAProxy chooses the limit."""
+    lines = (line.words for section in sections if section.keyword == "global" for line in section.lines)
+    limits = (int(words[-1]) for words in lines if words[0] == "maxconn" and words[-1].isdecimal())
+    return [limit for limit in limits if limit]
+
+
+def _backlog(maxconns: Sequence[int], backends: int) -> int:
     """Return a backlog at which the queues of all `backends` together stay below the global ``maxconn``.
 
     Each waiting client needs a second connection, to the listener. If queued clients used up ``maxconn``, the
     listener could never accept them.
     """
-    lines = (line.words for section in sections if section.keyword == "global" for line in section.lines)
-    limits = (int(words[-1]) for words in lines if words[0] == "maxconn" and words[-1].isdecimal())
     shares = backends + 3  # the spare shares are a margin for the connections that are not queued
-    return min([MAX_BACKLOG, *(max(1, limit // shares) for limit in limits if limit)])
+    return min([MAX_BACKLOG, *(max(1, limit // shares) for limit in maxconns)])
 
 
 def _uses_lua(sections: Sequence[Section]) -> bool:

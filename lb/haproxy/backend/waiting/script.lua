@@ -54,14 +54,10 @@ local function waiting(name)
     return math.max(counts[name] or 0, previous_counts[name] or 0)
 end
 
-local function is_cut_off(default_wait)
-    return default_wait.reported_at > default_wait.served_at - REPORT_MS
-end
-
--- Without the default wait, requests to unreachable servers would keep connecting, however many they are.
-local function may_overflow(backend)
+-- Without the default wait, requests to silent hosts would keep connecting, however many they are.
+local function is_cut_off(backend)
     local default_wait = default_waits[backend]
-    return default_wait and (is_cut_off(default_wait) or now_ms() < default_wait.handed_over_until)
+    return default_wait and default_wait.reported_at > default_wait.served_at - REPORT_MS
 end
 
 -- Half of the connections of HAProxy, and of each frontend, remain for the backends that have servers.
@@ -73,7 +69,7 @@ local function is_below_limits(txn, backend, connections_per_request)
     end
     maxconn = maxconn or core.get_info()["Maxconn"]
     local max_total = maxconn // 2 // connections_per_request
-    local max_of_backend = may_overflow(backend) and MAX_BEFORE_OVERFLOW or MAX_PER_BACKEND
+    local max_of_backend = is_cut_off(backend) and MAX_BEFORE_OVERFLOW or MAX_PER_BACKEND
     return waiting(backend) < max_of_backend and waiting(ALL) < max_total
 end
 
@@ -87,7 +83,7 @@ end
 
 local function may_wait(txn, backend, connections_per_request)
     frontend_limits[backend] = txn:get_var("txn.lb_frontends")
-    if may_overflow(backend) or is_below_limits(txn, backend, connections_per_request) then
+    if is_cut_off(backend) or is_below_limits(txn, backend, connections_per_request) then
         return true
     end
     note_rejection(txn, backend)
@@ -190,7 +186,7 @@ local function reject_if_full(txn)
     local is_at_maxconn = info.CurrConns + math.max(0, not_accepted) >= limit and not is_old_worker(txn)
     if not is_at_maxconn and is_below_limits(txn, backend, 2) then
         return
-    elseif may_overflow(backend) then
+    elseif is_cut_off(backend) then
         return wait_as_overflow(txn, backend)
     elseif is_at_maxconn then
         txn:set_var("txn.lb_no_server", 1)
@@ -299,43 +295,35 @@ local function remove_last_header(txn, name, side)
     end
 end
 
--- The state file tells a new worker since when each server is DOWN, so a reload does not change the wait.
-local function last_failure_time(proxy)
-    local latest = -math.huge
-    if proxy:get_stats().act > 0 then
-        return latest -- HAProxy 2.6 refuses to delete a server that a script has read
-    end
-    for _, server in pairs(proxy.servers) do
-        local stats = server:get_stats()
-        if stats.status:find("^DOWN") then
-            latest = math.max(latest, now_ms() - stats.lastchg * 1000)
-        end
-    end
-    return latest
+-- HANA means that requests have failed. The next check replaces that status at once, unless it times out.
+local function has_timed_out(stats)
+    local check = stats.check_status or ""
+    return check:find("L4TOUT") or (check:find("HANA") and stats.lastchg > 1)
 end
 
+-- The state file tells a new worker since when and why each server is DOWN, so a reload does not change the wait.
 local function new_default_wait(proxy, backup)
-    local served_at = last_failure_time(proxy)
-    local is_in_outage = served_at > -math.huge
-    return {
-        proxy = proxy,
-        backup = backup,
-        is_open = true,
-        served_at = served_at,
-        reported_at = -math.huge,
-        -- After a reload, the old worker's requests arrive before gossip-lb's next report.
-        handed_over_until = is_in_outage and now_ms() + REPORT_MS or 0,
-    }
+    local served_at, reported_at = -math.huge, -math.huge
+    if proxy:get_stats().act == 0 then -- HAProxy 2.6 refuses to delete a server that a script has read
+        for _, server in pairs(proxy.servers) do
+            local stats = server:get_stats()
+            if stats.status:find("^DOWN") then
+                served_at = math.max(served_at, now_ms() - stats.lastchg * 1000)
+                reported_at = has_timed_out(stats) and now_ms() or reported_at
+            end
+        end
+    end
+    return { proxy = proxy, backup = backup, is_open = true, served_at = served_at, reported_at = reported_at }
 end
 
 -- Keep the backup server ready only in the first seconds of an outage. MAINT also ends the current waits.
-local function follow_outage(default_wait)
+local function follow_outage(name, default_wait)
     local backup = default_wait.backup
     if backup:get_maxconn() == CUT_OFF_SLOTS then
         default_wait.reported_at = now_ms()
         backup:set_maxconn(tostring(LISTENER_SLOTS))
     end
-    local wait_ms = is_cut_off(default_wait) and CUT_OFF_WAIT_MS or DEFAULT_WAIT_MS
+    local wait_ms = is_cut_off(name) and CUT_OFF_WAIT_MS or DEFAULT_WAIT_MS
     local closes_at = default_wait.served_at + OUTAGE_POLL_MS + wait_ms
     if default_wait.proxy:get_stats().act > 0 then
         default_wait.served_at = now_ms()
@@ -358,8 +346,8 @@ core.register_task(function()
         end
     end
     while next(default_waits) do
-        for _, default_wait in pairs(default_waits) do
-            follow_outage(default_wait)
+        for name, default_wait in pairs(default_waits) do
+            follow_outage(name, default_wait)
         end
         core.msleep(OUTAGE_POLL_MS)
     end

@@ -23,6 +23,8 @@ pytestmark = pytest.mark.haproxy
 WINDOW = f"OUTAGE_POLL_MS = {DEFAULT_WAIT * 1000},"
 CUT_OFF_WINDOW = f"CUT_OFF_WAIT_MS = {MAX_UNREACHABLE_TIME * 1000:.0f} "
 PAUSE = "core.msleep(OUTAGE_POLL_MS)"
+TIMED_OUT, REFUSED = "7", "8"
+"""L4TOUT and L4CON, as the state file writes them."""
 POLLED = "the script has polled all backends"
 
 
@@ -56,11 +58,12 @@ def expect_report_to_be_read(site):
     eventually(lambda: site.row(WAIT_NAME)["slim"] == str(LISTENER_SLOTS))
 
 
-def store_outage(site, age):
+def store_outage(site, age, check_status=REFUSED):
     """Write the state file, which says that the server `a` has been DOWN for `age` seconds."""
     version, _, *rows = site.ask("show servers state web").splitlines()
     fields = next(row.split() for row in rows if row.split()[3] == "a")
     fields[COLUMNS.index("srv_time_since_last_change")] = str(int(age))
+    fields[COLUMNS.index("srv_check_status")] = check_status
     site.files.sockets.state_file.write_text(f"{version}\n{' '.join(fields)}\n")
 
 
@@ -153,13 +156,17 @@ def test_request_to_unreachable_servers_waits_although_the_listener_is_full(site
     assert "x-gossip-wait" not in str(site.applications["a"].requests).lower()
 
 
-def test_request_beyond_the_listener_outlasts_a_reload(site):
+@pytest.mark.parametrize("check_status", [TIMED_OUT, REFUSED])
+def test_request_beyond_the_listener_outlasts_a_reload_while_the_hosts_are_silent(site, check_status):
     start_with_full_listener(site)
     site.crash()
     pending = site.send()
     eventually(lambda: site.row("BACKEND")["scur"] == "1")
-    store_outage(site, age=0)
+    store_outage(site, 0, check_status)
     site.reload(["a"])
+    if check_status == REFUSED:
+        assert pending.result().status == 503
+        return
     site.expect_waiting(1)
     site.applications["a"].start()
     assert pending.result().status == 200

@@ -84,6 +84,7 @@ def test_an_unreachable_last_server_is_kept_until_haproxy_has_loaded_the_default
         pytest.param((CUT_OFF, CUT_OFF), int(MAX_UNREACHABLE_TIME) + 1, [], id="they have long been cut off"),
         pytest.param((UNREACHABLE, HEALTHY), 1, ["web"], id="the first check has timed out"),
         pytest.param((REFUSED, REFUSED), 1, [], id="all have crashed"),
+        pytest.param((NO_ROUTE, NO_ROUTE), 1, [], id="attempts to connect fail at once"),
         pytest.param((row("MAINT", "L4TOUT"), REFUSED), 1, [], id="it would not return"),
     ],
 )

@@ -109,12 +109,15 @@ def test_lines_in_the_other_files_of_haproxy_count(text, waiting):
         ({"lines": ("default-server slowstart 30s",)}, False),
         ({"health_check_interval": "2s"}, True),
         ({"health_check_interval": "10s", "wait_for_server": "30s"}, True),
-        ({"timeout_server": "8s"}, False),
-        ({"timeout_server": "12s"}, True),
+        ({"timeout_server": "29s"}, False),
+        ({"timeout_server": "30s"}, True),
+        ({"lines": ("retries 4",)}, False),
+        ({"lines": ("retries 3",)}, True),
+        ({"basic_auth": ("ann:sesame",)}, True),
         ({"lines": ("timeout server 0",)}, True),
         ({"timeout_server": "8s", "wait_for_server": "5s"}, True),
         ({"lines": ("http-request return status 200 if { path /ping }",)}, False),
-        ({"lines": ("http-request deny if { path /admin }",)}, True),
+        ({"lines": ("http-request deny if { path /admin }",)}, False),
     ],
     ids=str,
 )
@@ -123,6 +126,22 @@ def test_one_failed_connection_marks_a_server_down_only_if_waiting_loses_nothing
     assert waits_for_server(config.proxies["api"])
     assert marks_down_on_error(config.proxies["api"]) is marks_down
     assert read_rules(config, {"api": Eject.DEAD})["api"].waits_if_unreachable is marks_down
+
+
+@pytest.mark.parametrize(
+    ("site", "marks_down"),
+    [
+        ({"timeout_client": "10s"}, False),
+        ({"global_lines": ("maxconn 4096",)}, False),
+        ({"global_lines": ("maxconn 0",)}, True),
+        ({"defaults_lines": ("maxconn 4096",)}, False),
+    ],
+    ids=str,
+)
+def test_limits_outside_the_backend_prevent_the_mark_down_too(site, marks_down):
+    proxy = parse_config(renderer(**site).render(PLAN)).proxies["web"]
+    assert waits_for_server(proxy)
+    assert marks_down_on_error(proxy) is marks_down
 
 
 def test_setting_lets_requests_wait_for_unreachable_servers_even_without_the_mark_down():
