@@ -45,6 +45,7 @@ def read_rules(config: ParsedConfig | None, eject: Mapping[str, Eject]) -> dict[
             affinity=affinity_of(proxy),
             has_page_cookie=has_page_cookie(proxy),
             has_own_fallback=name in with_fallback,
+            waits_by_default=_waits_by_default(proxy),
             waits_if_unreachable=_waits_if_unreachable(proxy),
             may_close_streams=_has_default_keepalive(proxy, is_generated=config.managed is None),
             connect_timeout=proxy.connect_timeout or 0.0,
@@ -74,10 +75,13 @@ def is_managed(backend: Section) -> bool:
     return any(line.directive not in NO_WAIT_LINES for line in backend.lines)
 
 
+def _waits_by_default(proxy: Proxy) -> bool:
+    return any(line.words[3:5] == ("id", str(DEFAULT_SERVER_ID)) for line in proxy.section.lines)
+
+
 def _waits_if_unreachable(proxy: Proxy) -> bool:
     """Return whether the requests of `proxy` should wait, and not keep connecting, in a network outage."""
-    waits_by_default = any(line.words[3:5] == ("id", str(DEFAULT_SERVER_ID)) for line in proxy.section.lines)
-    return marks_down_on_error(proxy) if waits_by_default else waits_for_server(proxy)
+    return marks_down_on_error(proxy) if _waits_by_default(proxy) else waits_for_server(proxy)
 
 
 def _has_default_keepalive(proxy: Proxy, *, is_generated: bool) -> bool:

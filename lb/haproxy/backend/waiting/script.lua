@@ -13,7 +13,8 @@ local DEFAULT_SERVER_ID = 2147483646 -- of the backup server, in a backend that 
 local DEFAULT_WAIT_MS, OUTAGE_POLL_MS = 15000, 500
 local CUT_OFF_WAIT_MS = 30000 -- replaces DEFAULT_WAIT_MS if the servers are unreachable
 local CUT_OFF_SLOTS = LISTENER_SLOTS - 1 -- gossip-lb reports such an outage with this maxconn
-local REPORT_MS = 4000 -- such a report applies to an outage that begins within this time
+local GIVEN_UP_SLOTS = LISTENER_SLOTS - 2 -- instead, if requests have kept connecting for that time
+local REPORT_MS = 4000 -- a report of CUT_OFF_SLOTS applies to an outage that begins within this time
 local MAX_DEFAULT_WAIT_MS = 20000 -- of one request
 local MAX_BEFORE_OVERFLOW = 50 -- replaces MAX_PER_BACKEND, because the overflow costs less than the listener
 local MAX_OVERFLOW_POLL_MS = 4000 -- the default connect timeout
@@ -319,8 +320,13 @@ end
 -- Keep the backup server ready only in the first seconds of an outage. MAINT also ends the current waits.
 local function follow_outage(name, default_wait)
     local backup = default_wait.backup
-    if backup:get_maxconn() == CUT_OFF_SLOTS then
+    local report = backup:get_maxconn()
+    if report == CUT_OFF_SLOTS then
         default_wait.reported_at = now_ms()
+    elseif report == GIVEN_UP_SLOTS then
+        default_wait.served_at, default_wait.reported_at = -math.huge, -math.huge
+    end
+    if report ~= LISTENER_SLOTS then
         backup:set_maxconn(tostring(LISTENER_SLOTS))
     end
     local wait_ms = is_cut_off(name) and CUT_OFF_WAIT_MS or DEFAULT_WAIT_MS

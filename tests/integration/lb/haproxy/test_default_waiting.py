@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.show_servers import COLUMNS
 from lb.haproxy.backend.waiting.plan import MAX_DEFAULT_WAIT
-from lb.haproxy.backend.waiting.script import CUT_OFF_SLOTS, LISTENER_SLOTS
+from lb.haproxy.backend.waiting.script import CUT_OFF_SLOTS, GIVEN_UP_SLOTS, LISTENER_SLOTS
 from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.process.master_process import version_of
 from lb.policy.plan import DEFAULT_WAIT
@@ -50,8 +50,8 @@ def set_constant(site, name, value):
     assert count == 1
 
 
-def report_cut_off(site):
-    trio.run(HAProxy(site.files.sockets).runtime.set_listener_slots, ["web"], CUT_OFF_SLOTS)
+def report_cut_off(site, slots=CUT_OFF_SLOTS):
+    trio.run(HAProxy(site.files.sockets).runtime.set_listener_slots, ["web"], slots)
 
 
 def expect_report_to_be_read(site):
@@ -112,15 +112,16 @@ def test_long_outage_ends_the_waits_and_shows_the_backend_as_down(site):
     assert site.row(WAIT_NAME)["stot"] == arrivals
 
 
-def test_outage_of_unreachable_servers_has_its_own_time_until_they_recover(site):
+@pytest.mark.parametrize(("slots", "wait_ms"), [(CUT_OFF_SLOTS, 0), (GIVEN_UP_SLOTS, TIMEOUT * 2000)])
+def test_outage_of_unreachable_servers_has_its_own_time_until_they_recover(site, slots, wait_ms):
     assert CUT_OFF_WINDOW in site.script
-    site.script = site.script.replace(CUT_OFF_WINDOW, "CUT_OFF_WAIT_MS = 0 ")
+    set_constant(site, "CUT_OFF_WAIT_MS", wait_ms)
     set_constant(site, "REPORT_MS", 0)
     start(site, outage_ms=TIMEOUT * 2000)
     site.crash()
 
     def is_down_after_report():
-        report_cut_off(site)
+        report_cut_off(site, slots)
         return site.row("BACKEND")["status"] == "DOWN"
 
     eventually(is_down_after_report, what=site.log.read_text)

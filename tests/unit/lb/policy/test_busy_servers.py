@@ -32,8 +32,8 @@ def kept_after(*samples, **settings):
     return actions_after(*samples, **settings).to_mark_up
 
 
-def actions_after(*samples, by_default=(), **rules):
-    rates, decisions = ErrorRates(), Balancer(2, waiting_by_default=frozenset(by_default)).decisions.snapshot
+def actions_after(*samples, **rules):
+    rates, decisions = ErrorRates(), Balancer(2).decisions.snapshot
     judge, membership = Judge(rates), Membership(lambda _: False, lambda _: False, 0.0, 1.0)
     for now, sample in enumerate(samples):
         rates.observe(WorkerView(None, now, sample))
@@ -72,8 +72,22 @@ def test_requests_that_can_wait_are_not_sent_to_an_unreachable_last_server(state
     assert kept_after(in_http_mode(HEALTHY), in_http_mode(state), waits_if_unreachable=True) == kept
 
 
-def test_an_unreachable_last_server_is_kept_until_haproxy_has_loaded_the_default_wait():
-    assert kept_after(in_http_mode(HEALTHY), in_http_mode(UNREACHABLE), by_default=["web"]) == [A]
+@pytest.mark.parametrize(
+    ("rows", "seconds", "given_up"),
+    [
+        pytest.param(
+            (CUT_OFF, CUT_OFF), int(MAX_UNREACHABLE_TIME) + 1, ["web"], id="all have long been cut off"
+        ),
+        pytest.param((CUT_OFF, CUT_OFF), 1, [], id="they are still kept"),
+        pytest.param((CUT_OFF, HEALTHY), int(MAX_UNREACHABLE_TIME) + 1, [], id="one still serves"),
+        pytest.param((REFUSED, REFUSED), int(MAX_UNREACHABLE_TIME) + 1, [], id="all have crashed"),
+    ],
+)
+def test_the_default_wait_does_not_follow_the_attempts_to_connect(rows, seconds, given_up):
+    samples = [in_http_mode(HEALTHY, HEALTHY), *[in_http_mode(*rows)] * seconds]
+    assert actions_after(*samples, waits_by_default=True).given_up == given_up
+    assert actions_after(*samples, waits_by_default=True, waits_if_unreachable=True).given_up == []
+    assert actions_after(*samples).given_up == []
 
 
 @pytest.mark.parametrize(
@@ -90,9 +104,9 @@ def test_an_unreachable_last_server_is_kept_until_haproxy_has_loaded_the_default
 )
 def test_the_default_wait_is_prolonged_if_servers_are_unreachable(rows, seconds, cut_off):
     samples = [in_http_mode(HEALTHY, HEALTHY), *[in_http_mode(*rows)] * seconds]
-    assert actions_after(*samples, by_default=["web"], waits_if_unreachable=True).cut_off == cut_off
+    assert actions_after(*samples, waits_by_default=True, waits_if_unreachable=True).cut_off == cut_off
     assert actions_after(*samples, waits_if_unreachable=True).cut_off == []
-    assert actions_after(*samples, by_default=["web"]).cut_off == []
+    assert actions_after(*samples, waits_by_default=True).cut_off == []
 
 
 @pytest.mark.parametrize(

@@ -125,7 +125,9 @@ def test_one_failed_connection_marks_a_server_down_only_if_waiting_loses_nothing
     config = parse_config(renderer(api).render(PLAN))
     assert waits_for_server(config.proxies["api"])
     assert marks_down_on_error(config.proxies["api"]) is marks_down
-    assert read_rules(config, {"api": Eject.DEAD})["api"].waits_if_unreachable is marks_down
+    rules = read_rules(config, {"api": Eject.DEAD})["api"]
+    assert rules.waits_if_unreachable is marks_down
+    assert rules.waits_by_default is ("wait_for_server" not in api)
 
 
 @pytest.mark.parametrize(
