@@ -101,20 +101,20 @@ def is_cut_off(backend: BackendRecord, now: float) -> bool:
     """
     if not backend.rules.waits_if_unreachable:
         return False
-    return any(now < each.unreachable_since + MAX_UNREACHABLE_TIME for each in _silent(backend))
+    silent = (each for each in _unreachable(backend) if each.view.check.is_silent)
+    return any(now < each.unreachable_since + MAX_UNREACHABLE_TIME for each in silent)
 
 
-def has_given_up(backend: BackendRecord, now: float) -> bool:
-    """Return whether `backend` has no server left, after requests have kept connecting to silent hosts."""
-    if backend.rules.waits_if_unreachable:
-        return False
-    if not any(now >= each.unreachable_since + MAX_UNREACHABLE_TIME for each in _silent(backend)):
+def has_given_up(backend: BackendRecord) -> bool:
+    """Return whether `backend` has lost its last unreachable server, to which requests kept connecting."""
+    if backend.rules.waits_if_unreachable or not _unreachable(backend):
         return False
     return not any(each.view.is_usable for each in backend.records)
 
 
-def _silent(backend: BackendRecord) -> list[ServerRecord]:
-    return [each for each in backend.troubled if each.view.check.is_silent and not each.view.is_drained]
+def _unreachable(backend: BackendRecord) -> list[ServerRecord]:
+    expected = (each for each in backend.troubled if not each.view.is_drained)
+    return [each for each in expected if each.view.check.state is CheckState.UNREACHABLE]
 
 
 def is_substitute(server: ServerView) -> bool:

@@ -13,7 +13,7 @@ local DEFAULT_SERVER_ID = 2147483646 -- of the backup server, in a backend that 
 local DEFAULT_WAIT_MS, OUTAGE_POLL_MS = 15000, 500
 local CUT_OFF_WAIT_MS = 30000 -- replaces DEFAULT_WAIT_MS if the servers are unreachable
 local CUT_OFF_SLOTS = LISTENER_SLOTS - 1 -- gossip-lb reports such an outage with this maxconn
-local GIVEN_UP_SLOTS = LISTENER_SLOTS - 2 -- instead, if requests have kept connecting for that time
+local GIVEN_UP_SLOTS = LISTENER_SLOTS - 2 -- instead, for a backend whose requests keep connecting
 local REPORT_MS = 4000 -- a report of CUT_OFF_SLOTS applies to an outage that begins within this time
 local MAX_DEFAULT_WAIT_MS = 20000 -- of one request
 local MAX_BEFORE_OVERFLOW = 50 -- replaces MAX_PER_BACKEND, because the overflow costs less than the listener
@@ -187,7 +187,7 @@ local function reject_if_full(txn)
     local is_at_maxconn = info.CurrConns + math.max(0, not_accepted) >= limit and not is_old_worker(txn)
     if not is_at_maxconn and is_below_limits(txn, backend, 2) then
         return
-    elseif is_cut_off(backend) then
+    elseif is_cut_off(backend) and not txn:get_var("txn.lb_no_server") then -- the listener may have set it
         return wait_as_overflow(txn, backend)
     elseif is_at_maxconn then
         txn:set_var("txn.lb_no_server", 1)

@@ -60,7 +60,7 @@ CUT_OFF_SLOTS = LISTENER_SLOTS - 1
 The script cannot read their health checks itself: in HAProxy 2.6, it misses servers added at runtime.
 """
 GIVEN_UP_SLOTS = LISTENER_SLOTS - 2
-"""The same for a backend whose requests have kept connecting to those servers. It ends the default wait."""
+"""The same for a backend whose requests keep connecting to those servers. It ends the default wait."""
 NO_USABLE_SERVER = f"{{ nbsrv le 1 }} {{ be_conn_free gt {LISTENER_SLOTS // 2} }}"  # the last two rows
 NO_SERVER_DRAINS = f"connslots 0:{LISTENER_SLOTS + 1}"  # the last row; without braces, to fit an ``acl`` line
 WILL_WAIT = "{ var(txn.lb_will_wait) -m found }"  # a first pass that has found no usable server

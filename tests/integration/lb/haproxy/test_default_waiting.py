@@ -131,12 +131,12 @@ def test_outage_of_unreachable_servers_has_its_own_time_until_they_recover(site,
     assert site.after_waiting(site.send).status == 200
 
 
-def start_with_full_listener(site, *, is_cut_off=True, **arguments):
-    """Start `site` with a listener that has no room for any request."""
+def start_with_full_listener(site, *, is_cut_off=True, room=0, **arguments):
+    """Start `site` with a listener that has `room` for only that many requests."""
     assert f"MAX_DEFAULT_WAIT_MS = {MAX_DEFAULT_WAIT * 1000:.0f} " in site.script
     set_constant(site, "MAX_DEFAULT_WAIT_MS", arguments.pop("deadline_ms", TIMEOUT * 2000))
     for name in ("MAX_PER_BACKEND", "MAX_BEFORE_OVERFLOW"):
-        set_constant(site, name, 0)
+        set_constant(site, name, room)
     for name in ("REPORT_MS", "CUT_OFF_WAIT_MS"):
         set_constant(site, name, TIMEOUT * 2000)
     start(site, outage_ms=TIMEOUT * 2000, **arguments)
@@ -176,6 +176,13 @@ def test_request_beyond_the_listener_outlasts_a_reload_while_the_hosts_are_silen
 @pytest.mark.parametrize("arguments", [{"is_cut_off": False}, {"deadline_ms": 200}], ids=str)
 def test_full_listener_rejects_in_other_outages_and_at_the_deadline(site, arguments):
     start_with_full_listener(site, **arguments)
+    site.crash()
+    assert site.send().result().status == 503
+
+
+def test_request_whose_time_in_the_listener_has_ended_does_not_wait_again(site, monkeypatch):
+    monkeypatch.setattr("lb.haproxy.backend.waiting.plan.MAX_DEFAULT_WAIT", 0.2)
+    start_with_full_listener(site, room=1)
     site.crash()
     assert site.send().result().status == 503
 

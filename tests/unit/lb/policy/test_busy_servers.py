@@ -73,18 +73,17 @@ def test_requests_that_can_wait_are_not_sent_to_an_unreachable_last_server(state
 
 
 @pytest.mark.parametrize(
-    ("rows", "seconds", "given_up"),
+    ("rows", "given_up"),
     [
-        pytest.param(
-            (CUT_OFF, CUT_OFF), int(MAX_UNREACHABLE_TIME) + 1, ["web"], id="all have long been cut off"
-        ),
-        pytest.param((CUT_OFF, CUT_OFF), 1, [], id="they are still kept"),
-        pytest.param((CUT_OFF, HEALTHY), int(MAX_UNREACHABLE_TIME) + 1, [], id="one still serves"),
-        pytest.param((REFUSED, REFUSED), int(MAX_UNREACHABLE_TIME) + 1, [], id="all have crashed"),
+        pytest.param((CUT_OFF, CUT_OFF), ["web"], id="all are silent"),
+        pytest.param((NO_ROUTE | {"status": "DOWN"}, REFUSED), ["web"], id="the last one has no route"),
+        pytest.param((UNREACHABLE, UNREACHABLE), [], id="they are still kept"),
+        pytest.param((CUT_OFF, HEALTHY), [], id="one still serves"),
+        pytest.param((REFUSED, REFUSED), [], id="all have crashed"),
     ],
 )
-def test_the_default_wait_does_not_follow_the_attempts_to_connect(rows, seconds, given_up):
-    samples = [in_http_mode(HEALTHY, HEALTHY), *[in_http_mode(*rows)] * seconds]
+def test_the_default_wait_does_not_follow_the_attempts_to_connect(rows, given_up):
+    samples = [in_http_mode(HEALTHY, HEALTHY), in_http_mode(*rows)]
     assert actions_after(*samples, waits_by_default=True).given_up == given_up
     assert actions_after(*samples, waits_by_default=True, waits_if_unreachable=True).given_up == []
     assert actions_after(*samples).given_up == []
