@@ -2,6 +2,7 @@
 
 import re
 import socket
+from contextlib import contextmanager
 
 import pytest
 import trio
@@ -65,6 +66,15 @@ def store_outage(site, age, check_status=REFUSED):
     fields[COLUMNS.index("srv_time_since_last_change")] = str(int(age))
     fields[COLUMNS.index("srv_check_status")] = check_status
     site.files.sockets.state_file.write_text(f"{version}\n{' '.join(fields)}\n")
+
+
+@contextmanager
+def silent_server(site):
+    """Let attempts to connect to the server `a` time out, by filling its listen queue."""
+    site.ask("disable health web/a")
+    address = site.address[0], site.applications["a"].port
+    with socket.create_server(address, backlog=0), socket.create_connection(address, TIMEOUT):
+        yield
 
 
 def expect_down(site):
@@ -164,11 +174,13 @@ def test_request_beyond_the_listener_outlasts_a_reload_while_the_hosts_are_silen
     pending = site.send()
     eventually(lambda: site.row("BACKEND")["scur"] == "1")
     store_outage(site, 0, check_status)
-    site.reload(["a"])
     if check_status == REFUSED:
+        site.reload(["a"])
         assert pending.result().status == 503
         return
-    site.expect_waiting(1)
+    with silent_server(site):  # the new worker's first check must not replace the stored status
+        site.reload(["a"])
+        site.expect_waiting(1)
     site.applications["a"].start()
     assert pending.result().status == 200
 
