@@ -150,7 +150,7 @@ def _backends(traffic: TrafficReport, room: int, width: int, paint: Paint) -> li
     shown, room = traffic.lines, max(2, room)
     if len(shown) > room:
         *kept, first_omitted = shown[:room]
-        # There is no count, because the last line of the report may itself stand for several backends.
+        # A count could be wrong, because the report's last line may already summarize several backends.
         shown = (*kept, first_omitted._replace(text="and more; run 'gossip status'"))
     lines: list[str] = []
     for severity, summary in shown:
