@@ -187,8 +187,11 @@ local function reject_if_full(txn)
     local is_at_maxconn = info.CurrConns + math.max(0, not_accepted) >= limit and not is_old_worker(txn)
     if not is_at_maxconn and is_below_limits(txn, backend, 2) then
         return
-    elseif is_cut_off(backend) and not txn:get_var("txn.lb_no_server") then -- the listener may have set it
-        return wait_as_overflow(txn, backend)
+    elseif is_cut_off(backend) then
+        if not txn:get_var("txn.lb_no_server") then -- the listener sets it when a request's wait has ended
+            wait_as_overflow(txn, backend)
+        end
+        return
     elseif is_at_maxconn then
         txn:set_var("txn.lb_no_server", 1)
     end

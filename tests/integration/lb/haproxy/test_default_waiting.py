@@ -192,11 +192,13 @@ def test_full_listener_rejects_in_other_outages_and_at_the_deadline(site, argume
     assert site.send().result().status == 503
 
 
-def test_request_whose_time_in_the_listener_has_ended_does_not_wait_again(site, monkeypatch):
+def test_request_whose_time_in_the_listener_has_ended_fails_alone_and_does_not_wait_again(site, monkeypatch):
     monkeypatch.setattr("lb.haproxy.backend.waiting.plan.MAX_DEFAULT_WAIT", 0.2)
     start_with_full_listener(site, room=1)
     site.crash()
     assert site.send().result().status == 503
+    # This variable would let the backend reject the new requests of the next 100 ms.
+    assert "not found" in site.ask("get var proc.lb_rejected_web")
 
 
 def test_backend_that_has_never_had_a_server_does_not_wait(site):
