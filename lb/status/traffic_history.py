@@ -32,7 +32,7 @@ class Reading(NamedTuple):
 
     total: Responses
     recent: Responses = NO_RESPONSES
-    servers: int = 0
+    servers: int | None = None  # None for the requests that reach no backend
 
 
 class TrafficChange(NamedTuple):
@@ -50,7 +50,7 @@ class Sample(Struct, frozen=True, gc=False):
     start: float
     end: float
     responses: Responses
-    servers: int
+    servers: int | None
     changes: tuple[TrafficChange, ...] | None = None  # None until all samples that are compared are complete
 
 
@@ -97,7 +97,7 @@ def last_changes(samples: Sequence[Sample]) -> list[TrafficChange]:
     """Return the last marked change of each measure, newest first."""
     samples = samples[STARTUP_SAMPLES:]
     changes = [
-        TrafficChange(after.end, Measure.SERVERS, before.servers, after.servers)
+        TrafficChange(after.end, Measure.SERVERS, before.servers or 0, after.servers or 0)
         for before, after in pairwise(samples)
         if before.servers != after.servers
     ][-1:]
@@ -119,6 +119,8 @@ def _value_of(measure: Measure, sample: Sample) -> float:
 def _is_markedly_higher(measure: Measure, this: Sample, that: Sample) -> bool:
     if measure is not Measure.TRAFFIC:
         return is_markedly_higher(measure, this.responses, that.responses)
+    if that.servers == 0:  # requests wait during an outage, so fewer responses do not prove fewer requests
+        return False
     higher, lower = _value_of(measure, this), _value_of(measure, that)
     extra_responses = (higher - lower) * min(this.end - this.start, that.end - that.start)
     return higher >= MARKED_FACTOR * lower and extra_responses >= MARKED_RESPONSES
@@ -150,8 +152,10 @@ def _changes_at(samples: Sequence[Sample], position: int) -> tuple[TrafficChange
 
 
 def _merged(samples: Sequence[Sample]) -> Sample:
+    """Return one sample for a period. Its `servers` are the fewest of that period."""
     responses = sum((each.responses for each in samples), NO_RESPONSES)
-    return Sample(samples[0].start, samples[-1].end, responses, samples[-1].servers)
+    servers = min((each.servers for each in samples if each.servers is not None), default=None)
+    return Sample(samples[0].start, samples[-1].end, responses, servers)
 
 
 def _last_change(measure: Measure, moments: Sequence[Sequence[TrafficChange]]) -> TrafficChange:

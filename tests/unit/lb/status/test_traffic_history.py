@@ -60,6 +60,25 @@ def test_last_marked_change_of_the_traffic(totals, rates):
     assert [(each.before, each.after) for each in last_changes(samples_of(totals))] == rates
 
 
+def traffic_changes(totals, without_servers):
+    samples = samples_of(totals)
+    for position in without_servers:
+        samples[2 + position] = replace(samples[2 + position], servers=0)
+    return [(each.before, each.after) for each in last_changes(samples) if each.measure is Measure.TRAFFIC]
+
+
+@given(start=st.integers(50, 59), seconds=st.integers(1, 20))
+def test_steady_requests_that_wait_through_an_outage_are_no_change_of_the_traffic(start, seconds):
+    outage, totals = range(start, start + seconds), [0] * 14
+    for second in range(140):
+        totals[(outage.stop if second in outage else second) // 10] += 100
+    assert traffic_changes(totals, [second // 10 for second in outage if second % 10 == 9]) == []
+
+
+def test_rise_of_the_traffic_that_causes_an_outage_is_a_change():
+    assert traffic_changes([100] * 5 + [900] * 5, without_servers=[6, 7]) == [(10, 90)]
+
+
 def test_newest_change_comes_first():
     samples = samples_of([100] * 8 + [0] * 4)
     samples[2] = replace(samples[2], servers=2)
