@@ -1,12 +1,14 @@
 """Completes the settings for a generated haproxy.cfg with what this host allows. All functions block.
 
-Four things depend on the host: the ports that can serve IPv6, the text of the pages, HAProxy's support for
-Lua, and the headers that the servers accept in a health check. None of them may stop a site that works. Where
-a setting cannot be applied as written, the site keeps what it has, and the operator gets a warning.
+Five things depend on the host: the ports that can serve IPv6, the text of the pages, HAProxy's support for
+Lua, its ``maxconn``, and the headers that the servers accept in a health check. None of them may stop a site
+that works. Where a setting cannot be applied as written, the site keeps what it has, and the operator gets a
+warning.
 
 The user of HAProxy's workers, and the way to validate a file, come from the running HAProxy.
 """
 
+import resource
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache, partial
@@ -20,6 +22,7 @@ from lb.haproxy.check_trial import has_plain_check, passes, try_check
 from lb.haproxy.config.bind import listeners
 from lb.haproxy.config.includes import FileSet
 from lb.haproxy.config.ipv6 import ipv6_ports, why_no_ipv6
+from lb.haproxy.config.maxconn import DESCRIPTORS_PER_CONNECTION, LOW_MAXCONN, limits_connections
 from lb.haproxy.config.pages import find_page, read_page
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.config.proxy import CheckRequest
@@ -29,6 +32,7 @@ from lb.haproxy.process.inspection import (
     environment,
     files_read_by,
     validation_options,
+    worker_maxconn,
     worker_user_and_group,
     working_directory,
 )
@@ -71,8 +75,23 @@ def make_renderer(
         # A custom validation command may run HAProxy elsewhere, where the script has another path.
         has_lua=not config.validate_command and has_lua(config.haproxy_binary),
         other_sections=tuple(sections_of(files.others)),
+        has_low_maxconn=_find_maxconn(config, previous) <= LOW_MAXCONN,
     )
     return Renderer(render, template, host), tuple(warnings)
+
+
+def _find_maxconn(config: LbConfig, previous: ParsedConfig) -> int:
+    """Return the ``maxconn`` that HAProxy derives from its file descriptor limit.
+
+    If the running worker cannot show that, assume the limit of this process. systemd and the container
+    runtimes give each service the same limit by default.
+    """
+    if not limits_connections(previous.sections):  # otherwise, the worker's value comes from a line
+        running = worker_maxconn(config.sockets.existing_master())
+        if running is not None:
+            return running
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return hard_limit // DESCRIPTORS_PER_CONNECTION
 
 
 def _keep_working_checks(

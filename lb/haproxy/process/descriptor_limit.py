@@ -5,10 +5,9 @@
 
 from pathlib import Path
 
+from lb.haproxy.config.maxconn import DESCRIPTORS_PER_CONNECTION
 from lb.haproxy.config.parser import sections
 
-PER_CONNECTION = 2
-"""One descriptor for the client side and one for the server side. HAProxy's own few are ignored."""
 _MAY_RAISE_LIMITS = 1 << 24  # CAP_SYS_RESOURCE
 
 
@@ -23,7 +22,7 @@ def check_descriptor_limit(content: bytes, process: int | str = "self") -> str:
     maxconn = (global_settings.get("maxconn") or ("",))[0]
     if not maxconn.isdecimal() or len(maxconn) > 18 or global_settings.get("no") == ("strict-limits",):
         return ""
-    needed, limit = PER_CONNECTION * int(maxconn), _max_descriptors(process)
+    needed, limit = DESCRIPTORS_PER_CONNECTION * int(maxconn), _max_descriptors(process)
     if limit is None or needed <= limit:
         return ""
     return (

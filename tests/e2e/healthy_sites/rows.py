@@ -94,6 +94,7 @@ class Row(NamedTuple):
     has_database: bool = False  # each host also has a TCP service, on its next port
     is_exempt: bool = False  # from the default check, so a deploy without ``--check`` only opens a connection
     has_short_timeout: bool = False  # so any load balancer closes an event stream in a network outage
+    descriptors: int = 0  # the load balancer's limit of file descriptors, if that is low
     visits: float = 10  # per second
     absence_seconds: float = 30  # of a crashed agent. A vanished host would lose its streams in that time
     traffic: Callable[[], list[Traffic]] = list  # more requests
@@ -269,6 +270,8 @@ LIKE_AN_OUTAGE = {
     },
     "network-outage": Row(PLAIN, **CUT_OFF),
     "short-server-timeout": Row(PLAIN, backend='timeout_server = "5s"', has_short_timeout=True, **CUT_OFF),
+    # The requests of the network outage fit into its maxconn only if each uses one connection.
+    "few-descriptors": Row(PLAIN, descriptors=3400, **CUT_OFF),
 }
 """The sites that the default wait or the default ejection could harm."""
 

@@ -6,6 +6,7 @@ As a script in a network namespace: ``python -m tests.e2e.healthy_sites.trial DI
 import csv
 import json
 import os
+import re
 import signal
 import sys
 import time
@@ -65,6 +66,8 @@ class Trial:
         self._site, self._row, self._case = site, row, case
         self._agent = program_of(release, site.folder / "release") if release else OURS
         self._lb = program_of(release, site.folder / "release", "lb") if release else BALANCER
+        if row.descriptors:
+            self._lb = "prlimit", f"--nofile={row.descriptors}", *self._lb
         self._ignored = () if release == VERSION_0_12 else row.ignored
         self._soak_seconds, self._absence_seconds = (1, 4) if is_quick else (10, row.absence_seconds)
         self._tls = client_context() if row.url.startswith("https:") else None
@@ -219,6 +222,10 @@ class Trial:
             time.sleep(NETWORK_OUTAGE_TIME)
             for host in self._hosts:
                 change_cut("-D", host)
+        frontends = csv.DictReader(self._balancer.ask_haproxy("show stat -1 1 -1").splitlines())
+        peak = sum(int(each["smax"]) for each in frontends)
+        if peak >= int(re.search(r"Maxconn: (\d+)", self._balancer.ask_haproxy("show info"))[1]):
+            self._harm["maxconn reached"] = peak  # HAProxy then accepts no client of any backend
         self._expect_all_to_serve()
 
     def outage(self):

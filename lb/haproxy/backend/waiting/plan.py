@@ -18,6 +18,7 @@ from lb.haproxy.backend.waiting import script
 from lb.haproxy.backend.waiting.blockers import find_blockers, free_counters, state_fetches
 from lb.haproxy.backend.waiting.listener import SHARED_LINES, Listener, limits_rule, listener_lines
 from lb.haproxy.backend.waiting.passes import abort_option, backend_lines, responds_without_server
+from lb.haproxy.config.maxconn import global_limits, limits_connections
 from lb.haproxy.config.parser import WAIT_NAME, Line, Section, unquoted
 from lb.haproxy.config.proxy import Proxy, proxies_of, seconds_of
 from lb.policy.traffic.inputs import Affinity
@@ -69,11 +70,14 @@ def plan_waiting(
     sections: Sequence[Section],
     directory: str,
     by_default: Set[str] = frozenset(),
+    *,
+    has_low_maxconn: bool = False,
 ) -> dict[str, Waiting]:
     """Return the lines for those `proxies` that need any, which is {} if no request waits.
 
     `waits` has the seconds that the operator has set, and `by_default` the backends that may wait without a
     setting. `sections` are all sections that HAProxy loads, and `directory` is the directory of haproxy.cfg.
+    `has_low_maxconn` says that the host gives HAProxy few file descriptors.
     """
     has_setting = any(waits.values())
     if _uses_lua(sections) or not script.can_load_from(directory):
@@ -84,7 +88,8 @@ def plan_waiting(
     fetches = state_fetches(sections)
     counting_lines = {each.backend: each.line for each in fetches if each.counts_servers}
     site = _site_id(sections, directory)
-    maxconns = _global_maxconns(sections)
+    maxconns = global_limits(sections, "maxconn")
+    has_few_connections = has_low_maxconn or limits_connections(sections)
     backlog = _backlog(maxconns, backends=len(by_default) + sum(seconds > 0 for seconds in waits.values()))
     all_frontends = [each for each in proxies_of(sections) if each.section.keyword in ("frontend", "listen")]
     plans = {}
@@ -101,11 +106,12 @@ def plan_waiting(
             counter = free_counters([*frontends, proxy])[0]
             listener = Listener(milliseconds, socket, backlog, counter, frontends, is_default)
             lines = (*cancelling_lines, *backend_lines(proxy, listener))
+            waits_well = _waits_as_well_as_it_retries(proxy, frontends, has_few_connections)
             plans[name] = Waiting(
                 lines,
                 tuple(listener_lines(proxy, listener)),
                 is_default=is_default,
-                replaces_retries=has_own_wait or _waits_as_well_as_it_retries(proxy, frontends, maxconns),
+                replaces_retries=has_own_wait or waits_well,
             )
         elif has_own_wait and blocker is not None:
             plans[name] = _wait_in_backend(proxy, milliseconds, frontends, blocker)
@@ -132,7 +138,7 @@ def frontend_rules(longest_wait: float, timeout_client: str) -> tuple[str, ...]:
     return ".if version_atleast(2.9)", rule, ".endif"
 
 
-def _waits_as_well_as_it_retries(proxy: Proxy, frontends: Sequence[Proxy], maxconns: Sequence[int]) -> bool:
+def _waits_as_well_as_it_retries(proxy: Proxy, frontends: Sequence[Proxy], has_few_connections: bool) -> bool:
     """Return whether the default wait saves each request that further attempts to reach a silent host would.
 
     Unlike those attempts, a wait can count towards the timeouts, use a second connection, and delay the
@@ -142,7 +148,7 @@ def _waits_as_well_as_it_retries(proxy: Proxy, frontends: Sequence[Proxy], maxco
     seconds = (seconds_of(line.words[-1]) for line in timeouts if line)
     if any(each and each < MIN_TIMEOUT for each in seconds):  # 0 means no timeout
         return False
-    if maxconns or any(each.find("maxconn") for each in frontends):
+    if has_few_connections or any(each.find("maxconn") for each in frontends):
         return False
     retries = proxy.find("retries")
     if retries and retries.words[-1].isdecimal() and int(retries.words[-1]) > RETRIES:
@@ -155,13 +161,6 @@ def _can_route(frontend: Proxy, backend: str) -> bool:
     rules = (line.words for line in frontend.effective_lines if line.words[0].endswith("_backend"))
     targets = [frontend.section.name, *(unquoted(word) for words in rules for word in words[1:2])]
     return any(target == backend or "%" in target for target in targets)
-
-
-def _global_maxconns(sections: Sequence[Section]) -> list[int]:
-    """Return the limits of the global ``maxconn`` lines. With 0, HAProxy chooses the limit."""
-    lines = (line.words for section in sections if section.keyword == "global" for line in section.lines)
-    limits = (int(words[-1]) for words in lines if words[0] == "maxconn" and words[-1].isdecimal())
-    return [limit for limit in limits if limit]
 
 
 def _backlog(maxconns: Sequence[int], backends: int) -> int:

@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.errors import ConfigError
+from lb.haproxy.backend.traits import marks_down_on_error
 from lb.haproxy.config.bind import listeners
 from lb.haproxy.config.includes import FileSet, IncludedFile
 from lb.haproxy.config.parsed_config import parse_config
@@ -198,3 +199,30 @@ def test_served_page_outlives_its_file_but_must_have_existed(host, setting):
 def test_missing_maintenance_page_is_only_a_warning_while_it_is_not_served(host):
     (warning,) = host.generated(f'backend.web.maintenance_page = "{host.directory}/page.html"').warnings
     assert warning.endswith("; correct this before you set maintenance = true")
+
+
+def marks_down(site) -> bool:
+    return marks_down_on_error(parse_config(rendered(site)).proxies["web"])
+
+
+@pytest.mark.haproxy
+@pytest.mark.parametrize(("own_limit", "expected"), [(16_384, False), (16_386, True)])
+def test_haproxy_that_is_not_running_will_get_the_descriptor_limit_of_this_process(
+    host, monkeypatch, own_limit, expected
+):
+    monkeypatch.setattr("resource.getrlimit", lambda _: (1024, own_limit))
+    assert marks_down(host.generated()) is expected
+
+
+@pytest.mark.haproxy
+@pytest.mark.parametrize(
+    ("previous_line", "expected"),
+    [("fd-hard-limit 1048576", False), ("maxconn 300", True), ("fd-hard-limit 700", True)],
+)
+def test_low_maxconn_of_the_running_haproxy_counts_unless_a_removed_line_has_set_it(
+    host, monkeypatch, previous_line, expected
+):
+    monkeypatch.setattr("resource.getrlimit", lambda _: (1024, 524_288))
+    previous = rendered(host.generated()).replace(b"fd-hard-limit 1048576", previous_line.encode())
+    with host.haproxy(prefix=("prlimit", "--nofile=700")):
+        assert marks_down(host.generated(found=on_disk(previous))) is expected

@@ -137,6 +137,10 @@ def test_one_failed_connection_marks_a_server_down_only_if_waiting_loses_nothing
         ({"global_lines": ("maxconn 4096",)}, False),
         ({"global_lines": ("maxconn 0",)}, True),
         ({"defaults_lines": ("maxconn 4096",)}, False),
+        ({"global_lines": ("fd-hard-limit 16384",)}, False),
+        ({"global_lines": ("fd-hard-limit 16386",)}, True),
+        ({"host": HostFacts(has_lua=True, has_low_maxconn=True)}, False),
+        ({"host": HostFacts(has_lua=True, has_low_maxconn=True), "wait_for_server": "30s"}, True),
     ],
     ids=str,
 )

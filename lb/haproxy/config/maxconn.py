@@ -1,0 +1,28 @@
+"""Reads the global lines that limit the number of HAProxy's connections."""
+
+from collections.abc import Sequence
+
+from lb.haproxy.config.parser import Section
+
+DESCRIPTORS_PER_CONNECTION = 2
+"""One descriptor for the client side and one for the server side. HAProxy's own few are ignored."""
+LOW_MAXCONN = 8192
+"""The highest ``maxconn`` that counts as low. HAProxy derives it from a limit of 16,384 file descriptors.
+
+To reach a higher ``maxconn`` in a short outage, a site needs hundreds of requests per second.
+"""
+
+
+def global_limits(sections: Sequence[Section], keyword: str) -> list[int]:
+    """Return the limits of the global lines with `keyword`, except 0, with which HAProxy chooses a limit."""
+    lines = (line.words for section in sections if section.keyword == "global" for line in section.lines)
+    limits = (int(words[-1]) for words in lines if words[0] == keyword and words[-1].isdecimal())
+    return [limit for limit in limits if limit]
+
+
+def limits_connections(sections: Sequence[Section]) -> bool:
+    """Return whether a global line sets ``maxconn``, or makes HAProxy choose a low value."""
+    if global_limits(sections, "maxconn"):
+        return True
+    descriptor_limits = global_limits(sections, "fd-hard-limit")
+    return any(limit // DESCRIPTORS_PER_CONNECTION <= LOW_MAXCONN for limit in descriptor_limits)
