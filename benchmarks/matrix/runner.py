@@ -32,8 +32,8 @@ SETTLE_TIME = 2.0
 RUN_TIMEOUT = 300.0
 MAX_STARTING = 2
 """The number of cells that start their sites at once. More would take CPU time from the running cells."""
-MAX_FILES = 8192
-"""HAProxy sizes its tables by the limit on open files."""
+MAX_FILES = 20_000
+"""HAProxy sizes its tables by the limit on open files. A limit up to 16,384 would narrow the default wait."""
 MAX_OUTCOME_BYTES = 2**20
 
 

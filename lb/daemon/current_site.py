@@ -63,7 +63,7 @@ class CurrentSite:
         self._lock = trio.Lock()  # one reload or edit at a time
         self._is_taking_over = False  # the haproxy.cfg of another program stays until there is a server
         self._controller.on_decision.append(self._note_decision)
-        self._target.haproxy.observer.listeners.append(self._note_addresses)
+        self._target.haproxy.observer.listeners.extend((self._note_addresses, self._note_maxconn))
 
     def begin(self, restored: RestoredServers) -> None:
         """Start with the servers of the previous run."""
@@ -86,13 +86,20 @@ class CurrentSite:
         if plan.backends != before.backends:
             self._balancer.use_renderer(site.renderer, "haproxy has resolved a server's address", plan)
 
+    async def _note_maxconn(self, view: WorkerView) -> None:
+        """Follow a HAProxy that has started after the site was loaded, or with another limit."""
+        site = self.site.with_maxconn(view.maxconn)
+        if site is not self.site:
+            self.install(site, f"haproxy runs with maxconn {view.maxconn}")
+
     def install(self, site: Site, reason: str | None) -> None:
-        """Make `site` the current site, with its newest certificates.
+        """Make `site` the current site, with its newest certificates and the last reading of the worker.
 
         `reason` appears in the history. Without one, HAProxy gets the site with the next change of servers.
         """
         self._certificates.use(site.certificates)
-        site = site.with_addresses(self._target.haproxy.observer.last_reading.servers)
+        worker = self._target.haproxy.observer.last_reading
+        site = site.with_addresses(worker.servers).with_maxconn(worker.maxconn)
         before, self.site = self.site, site.with_certificates(self._certificates.published)
         self._target.changes.use_mode(site.mode)
         self._applier.reconfigure(site.settings.deployment)

@@ -310,3 +310,4 @@ class WorkerView(Struct, frozen=True, eq=False):
     backends: Mapping[str, BackendView] = {}
     requests: int | None = None  # since this process started, even if it has inherited its other counters
     thread_groups: int = 1  # the groups of threads that count a server's responses separately
+    maxconn: int | None = None  # the global limit of connections with which this process has started

@@ -64,6 +64,13 @@ class Site(Struct, frozen=True):
             return self
         return replace(self, plan=replace(self.plan, static_servers=static))
 
+    def with_maxconn(self, maxconn: int | None) -> "Site":
+        """Return the site for a worker with this `maxconn`, on which the default wait depends."""
+        if maxconn is None or not isinstance(self.renderer, Renderer):
+            return self
+        renderer = self.renderer.with_maxconn(maxconn)
+        return self if renderer is self.renderer else replace(self, renderer=renderer)
+
     def interim_settings(self, fresh: "Site") -> LbConfig | None:
         """Return the settings plus the new HTTP backends of `fresh`, or None if no request moves to those."""
         if not (isinstance(self.renderer, Renderer) and isinstance(fresh.renderer, Renderer)):

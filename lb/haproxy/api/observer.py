@@ -222,7 +222,8 @@ class WorkerObserver:
             return
         servers, backends = await show_stat.parse(table, self.last_reading.servers)
         requests, groups = _number(info, "CumReq"), _number(info, "NbThreadGroups") or 1
-        await self._use(WorkerView(parse_identity(info), start, servers, backends, requests, groups))
+        maxconn = _number(info, "Hard_maxconn")
+        await self._use(WorkerView(parse_identity(info), start, servers, backends, requests, groups, maxconn))
         self._backends, self._read_at, self._all_read_at = _parse_backends(table), {}, start
 
     async def _read_some(self, backends: Collection[str]) -> bool:

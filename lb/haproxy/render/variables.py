@@ -46,7 +46,7 @@ class HostFacts(Struct, frozen=True):
     reads_log: bool = True  # whether HAProxy's output passes through gossip-lb or the image's filter
     has_lua: bool = False  # whether HAProxy is known to be able to load the script that holds requests
     other_sections: tuple[Section, ...] = ()  # of the other files that HAProxy loads
-    has_low_maxconn: bool = False  # because of HAProxy's file descriptor limit; see `LOW_MAXCONN`
+    has_low_maxconn: bool = False  # whether HAProxy runs with at most `LOW_MAXCONN`, or is expected to
 
 
 class Additions(Struct, frozen=True):

@@ -77,7 +77,7 @@ def plan_waiting(
 
     `waits` has the seconds that the operator has set, and `by_default` the backends that may wait without a
     setting. `sections` are all sections that HAProxy loads, and `directory` is the directory of haproxy.cfg.
-    `has_low_maxconn` says that the host gives HAProxy few file descriptors.
+    `has_low_maxconn` says that HAProxy accepts few connections, even if no line limits them.
     """
     has_setting = any(waits.values())
     if _uses_lua(sections) or not script.can_load_from(directory):

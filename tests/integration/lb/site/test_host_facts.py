@@ -215,14 +215,7 @@ def test_haproxy_that_is_not_running_will_get_the_descriptor_limit_of_this_proce
 
 
 @pytest.mark.haproxy
-@pytest.mark.parametrize(
-    ("previous_line", "expected"),
-    [("fd-hard-limit 1048576", False), ("maxconn 300", True), ("fd-hard-limit 700", True)],
-)
-def test_low_maxconn_of_the_running_haproxy_counts_unless_a_removed_line_has_set_it(
-    host, monkeypatch, previous_line, expected
-):
+def test_running_haproxy_shows_its_own_descriptor_limit(host, monkeypatch):
     monkeypatch.setattr("resource.getrlimit", lambda _: (1024, 524_288))
-    previous = rendered(host.generated()).replace(b"fd-hard-limit 1048576", previous_line.encode())
     with host.haproxy(prefix=("prlimit", "--nofile=700")):
-        assert marks_down(host.generated(found=on_disk(previous))) is expected
+        assert not marks_down(host.generated())
