@@ -18,6 +18,7 @@ from gossip.ipc.reload_bodies import ReloadResult
 from lb.certificates.service import CertificateService
 from lb.controller import Controller
 from lb.haproxy.balancer import HAProxyBalancer
+from lb.haproxy.config.maxconn import limits_connections
 from lb.haproxy.files.origin import FileOrigin, read_from_disk
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.restore import RestoredServers
@@ -62,6 +63,7 @@ class CurrentSite:
         self._certificates.use(self.site.certificates)
         self._lock = trio.Lock()  # one reload or edit at a time
         self._is_taking_over = False  # the haproxy.cfg of another program stays until there is a server
+        self._maxconn: int | None = None  # what HAProxy has last derived from its descriptor limit
         self._controller.on_decision.append(self._note_decision)
         self._target.haproxy.observer.listeners.extend((self._note_addresses, self._note_maxconn))
 
@@ -87,19 +89,29 @@ class CurrentSite:
             self._balancer.use_renderer(site.renderer, "haproxy has resolved a server's address", plan)
 
     async def _note_maxconn(self, view: WorkerView) -> None:
-        """Follow a HAProxy that has started after the site was loaded, or with another limit."""
+        """Follow a HAProxy that has started after the site was loaded, or with another descriptor limit.
+
+        A ``maxconn`` that comes from a line says nothing about that limit. A manual edit may have added such
+        a line, so the worker must be known to run a configuration without it.
+        """
+        running = self._applier.running
+        if view.maxconn == self._maxconn or running is None or limits_connections(running.sections):
+            return
+        if not await self._target.running.trust.is_trusted(running.content, view.identity):
+            return
+        self._maxconn = view.maxconn
         site = self.site.with_maxconn(view.maxconn)
         if site is not self.site:
             self.install(site, f"haproxy runs with maxconn {view.maxconn}")
 
     def install(self, site: Site, reason: str | None) -> None:
-        """Make `site` the current site, with its newest certificates and the last reading of the worker.
+        """Make `site` the current site, with its newest certificates.
 
         `reason` appears in the history. Without one, HAProxy gets the site with the next change of servers.
         """
         self._certificates.use(site.certificates)
-        worker = self._target.haproxy.observer.last_reading
-        site = site.with_addresses(worker.servers).with_maxconn(worker.maxconn)
+        site = site.with_addresses(self._target.haproxy.observer.last_reading.servers)
+        site = site.with_maxconn(self._maxconn)
         before, self.site = self.site, site.with_certificates(self._certificates.published)
         self._target.changes.use_mode(site.mode)
         self._applier.reconfigure(site.settings.deployment)

@@ -22,7 +22,7 @@ from lb.haproxy.check_trial import has_plain_check, passes, try_check
 from lb.haproxy.config.bind import listeners
 from lb.haproxy.config.includes import FileSet
 from lb.haproxy.config.ipv6 import ipv6_ports, why_no_ipv6
-from lb.haproxy.config.maxconn import DESCRIPTORS_PER_CONNECTION, LOW_MAXCONN
+from lb.haproxy.config.maxconn import DESCRIPTORS_PER_CONNECTION, LOW_MAXCONN, limits_connections
 from lb.haproxy.config.pages import find_page, read_page
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.config.proxy import CheckRequest
@@ -75,19 +75,21 @@ def make_renderer(
         # A custom validation command may run HAProxy elsewhere, where the script has another path.
         has_lua=not config.validate_command and has_lua(config.haproxy_binary),
         other_sections=tuple(sections_of(files.others)),
-        has_low_maxconn=_find_maxconn(config) <= LOW_MAXCONN,
+        has_low_maxconn=_find_maxconn(config, previous) <= LOW_MAXCONN,
     )
     return Renderer(render, template, host), tuple(warnings)
 
 
-def _find_maxconn(config: LbConfig) -> int:
-    """Return the running worker's ``maxconn``, or else what HAProxy would derive from this process's limit.
+def _find_maxconn(config: LbConfig, previous: ParsedConfig) -> int:
+    """Return the ``maxconn`` that HAProxy derives from its file descriptor limit.
 
-    systemd and the container runtimes give each service the same limit of file descriptors by default.
+    If the running worker cannot show that, assume the limit of this process. systemd and the container
+    runtimes give each service the same limit by default.
     """
-    running = worker_maxconn(config.sockets.existing_master())
-    if running is not None:
-        return running
+    if not limits_connections(previous.sections):  # otherwise, the worker's value comes from a line
+        running = worker_maxconn(config.sockets.existing_master())
+        if running is not None:
+            return running
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     return hard_limit // DESCRIPTORS_PER_CONNECTION
 

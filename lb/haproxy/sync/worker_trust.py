@@ -37,11 +37,15 @@ class WorkerTrust:
         """Return whether a runtime update has failed in `worker`. Only a reload repairs that."""
         return worker == self._broken
 
+    async def is_trusted(self, content: bytes, worker: WorkerIdentity | None) -> bool:
+        """Return whether `worker` is already known to run `content`."""
+        return (await self._store.read()).trusts(worker, content)
+
     async def establish(self, content: bytes, worker: WorkerIdentity | None) -> bool:
         """Record that `worker` runs `content` if its start time proves that. Return whether it is trusted."""
         if worker is None or self.is_broken(worker):
             return False
-        if (await self._store.read()).trusts(worker, content):
+        if await self.is_trusted(content, worker):
             return True
         if await self._started_from_file(content, worker):
             await self.record_start(worker, content)

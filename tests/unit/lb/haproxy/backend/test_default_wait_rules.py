@@ -150,6 +150,14 @@ def test_limits_outside_the_backend_prevent_the_mark_down_too(site, marks_down):
     assert marks_down_on_error(proxy) is marks_down
 
 
+def test_renderer_follows_the_maxconn_of_the_worker():
+    usual = renderer()
+    assert usual.with_maxconn(8193) is usual
+    narrowed = usual.with_maxconn(8192)
+    assert not marks_down_on_error(parse_config(narrowed.render(PLAN)).proxies["web"])
+    assert narrowed.with_maxconn(8193).render(PLAN) == usual.render(PLAN)
+
+
 def test_setting_lets_requests_wait_for_unreachable_servers_even_without_the_mark_down():
     api = {"wait_for_server": "30s", "lines": ("default-server inter 5s",)}
     config = parse_config(renderer(api).render(PLAN))
