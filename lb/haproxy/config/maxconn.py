@@ -9,7 +9,8 @@ DESCRIPTORS_PER_CONNECTION = 2
 LOW_MAXCONN = 8192
 """The highest ``maxconn`` that counts as low. HAProxy derives it from a limit of 16,384 file descriptors.
 
-To reach a higher ``maxconn`` in a short outage, a site needs hundreds of requests per second.
+A waiting request can use two connections, so a low ``maxconn`` narrows the default wait. To reach a higher
+``maxconn`` in a short outage, a site needs hundreds of requests per second.
 """
 
 

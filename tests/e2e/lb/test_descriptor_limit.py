@@ -47,6 +47,7 @@ def test_maxconn_of_a_manual_edit_does_not_narrow_the_wait(site):
 @pytest.mark.parametrize("line", ["maxconn 500", "fd-hard-limit 4096"])
 def test_removal_of_a_low_limit_is_one_change_that_a_rollback_undoes(site, line):
     balancer = site.add_balancer(f'[lb.haproxy]\nglobal_lines = ["{line}"]')
+    eventually(lambda: "  start" in balancer.command("history").stdout)  # the rollback's target
     assert not marks_down(balancer)
     balancer.settings.write_text("")
     balancer.command("reload").check_returncode()
