@@ -190,6 +190,8 @@ class Master:
             return f"{master}\n# workers\n{self.worker.pid} worker {self._failed} 0d00h00m01s 2.6.12\n"
         if command == "@1 show env":
             return ""
+        if command == "@1 show info":
+            return self.worker.execute("show info")
         if command != "reload":
             raise NotImplementedError(command)
         self._reloads += 1
