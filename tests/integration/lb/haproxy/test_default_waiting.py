@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.show_servers import COLUMNS
 from lb.haproxy.backend.waiting.plan import MAX_DEFAULT_WAIT
-from lb.haproxy.backend.waiting.script import CUT_OFF_SLOTS, GIVEN_UP_SLOTS, LISTENER_SLOTS
+from lb.haproxy.backend.waiting.script import COPY_NAME, CUT_OFF_SLOTS, GIVEN_UP_SLOTS, LISTENER_SLOTS
 from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.process.master_process import version_of
 from lb.policy.plan import DEFAULT_WAIT
@@ -178,9 +178,13 @@ def test_request_beyond_the_listener_outlasts_a_reload_while_the_hosts_are_silen
         site.reload(["a"])
         assert pending.result().status == 503
         return
+    # A real listener has room for the few requests that reach a new worker before the script's first poll.
+    set_constant(site, "MAX_PER_BACKEND", 1)
+    script = site.script.replace(PAUSE, f"MAX_PER_BACKEND = 0 {PAUSE}")
+    (site.files.directory / COPY_NAME).write_text(script)
     with silent_server(site):  # the new worker's first check must not replace the stored status
         site.reload(["a"])
-        site.expect_waiting(1)
+        eventually(lambda: site.row("FRONTEND", WAIT_NAME).get("scur") in ("1", "2"))  # 2 before that poll
     site.applications["a"].start()
     assert pending.result().status == 200
 
