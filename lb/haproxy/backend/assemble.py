@@ -48,8 +48,8 @@ def assemble(name: str, proxy: Proxy | None, tuning: Tuning, features: Features)
         "maintenance": _maintenance_rules(features.maintenance_page),
         "cookie": cookie_rules,
         "cookie renewal": renewal,
+        "password": features.auth_rules,  # a 401 needs no server, so it must not wait
         "waiting": features.wait_lines,  # the second pass of a waiting request skips all later rules
-        "password": features.auth_rules,
     }
     rules = [rule for phase in phases.values() for rule in phase]
     return BackendLines(tuning, list(_option_lines(tuning)), rules, old_worker_rule, cookie_server_rules)

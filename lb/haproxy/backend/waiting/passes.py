@@ -32,7 +32,13 @@ from lb.haproxy.backend.rule_kinds import is_password_rule
 from lb.haproxy.backend.waiting import cookie, retries, script
 from lb.haproxy.backend.waiting.blockers import rule_that_reads_server
 from lb.haproxy.backend.waiting.listener import ERROR_HEADER, ERRORS, Listener
-from lb.haproxy.backend.waiting.script import HAS_WAITED, LISTENER_SLOTS, NO_SERVER_RULE, WILL_WAIT
+from lb.haproxy.backend.waiting.script import (
+    HAS_WAITED,
+    LISTENER_SLOTS,
+    NO_SERVER_RULE,
+    SECOND_PASS,
+    WILL_WAIT,
+)
 from lb.haproxy.config.parser import WAIT_NAME, unquoted
 from lb.haproxy.config.proxy import Proxy, seconds_of
 from lb.haproxy.config.user_config import RESPONSE_RULES
@@ -44,7 +50,6 @@ SERVER_ID = 2**31 - 1
 DEFAULT_SERVER_ID = SERVER_ID - 1
 """The backup server's ID if its backend waits by default. HAProxy 2.6 cannot give a script arguments."""
 _ID_HEADER = "X-Gossip-Wait"  # gives the listener a request's ID, and the server that its cookie names
-_SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"
 _NEEDS_NO_SERVER = re.compile(
     r"http-request (return|redirect|cache-use|use-service|lua\.)|stats |option persist|force-persist"
     r"|http-request (deny|tarpit|reject|silent-drop|auth)"
@@ -85,7 +90,7 @@ def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
     yield from retries.first_pass_rules(proxy, listener.frontends)
     yield from _remove_first_forwardfor(proxy)
     yield "# A second pass needs the rules above to wait again. Later http-request rules run only once."
-    yield f"http-request allow if {_SECOND_PASS}"
+    yield f"http-request allow if {SECOND_PASS}"
 
 
 def _response_rules(proxy: Proxy) -> Iterator[str]:
@@ -139,8 +144,7 @@ def _reject_without_script(proxy: Proxy) -> Iterator[str]:
 
     A rejection in Lua costs as much as five served requests. This rule precedes the operator's rules, so it
     must spare each request that could get another response: from a rule that needs no server, or from the
-    draining server that its cookie names. Only the 401 of `basic_auth` becomes a 503, so that rejections stay
-    cheap for a site with a password.
+    draining server that its cookie names.
     """
     if responds_without_server(proxy):
         return
@@ -158,7 +162,10 @@ def _reject_without_script(proxy: Proxy) -> Iterator[str]:
 
 
 def responds_without_server(proxy: Proxy) -> bool:
-    """Return whether a rule other than that of `basic_auth` can end a request although no server is UP."""
+    """Return whether a rule can end a request although no server is UP.
+
+    The rule of `basic_auth` does not count, because it precedes the wait.
+    """
     lines = (line for line in proxy.effective_lines if not is_password_rule(line))
     return any(_NEEDS_NO_SERVER.match(line.directive) for line in lines)
 
@@ -194,7 +201,7 @@ def _remove_first_forwardfor(proxy: Proxy) -> Iterator[str]:
     values = dict(pairwise(line.words))
     exception = f" !{{ src {values['except']} }}" if "except" in values else ""
     header = values.get("header", "X-Forwarded-For")
-    yield f"http-request lua.gossip_remove_last_header {header} if {_SECOND_PASS}{exception}"
+    yield f"http-request lua.gossip_remove_last_header {header} if {SECOND_PASS}{exception}"
 
 
 def _skip_response_rules_in_one_pass(proxy: Proxy) -> Iterator[str]:
@@ -207,5 +214,5 @@ def _skip_response_rules_in_one_pass(proxy: Proxy) -> Iterator[str]:
         if proxy.find(keyword) is not None:
             needs_server = rule_that_reads_server(proxy, keyword) is not None
             first_pass_without_error = f"{HAS_WAITED} !{{ var(txn.lb_error) -m found }}"
-            skipped_pass = first_pass_without_error if needs_server else _SECOND_PASS
+            skipped_pass = first_pass_without_error if needs_server else SECOND_PASS
             yield f"{keyword} allow if {skipped_pass}"  # ``allow`` skips all later rules

@@ -158,6 +158,9 @@ local function is_old_worker(txn)
 end
 
 local function has_own_server(txn, backend)
+    if is_cut_off(backend) and txn.f:nbsrv(backend) == 0 then -- the backup server is in MAINT
+        return false -- keep waiting, as a request without the default wait would keep connecting
+    end
     return txn.f:be_conn_free(backend) < LISTENER_SLOTS // 2
 end
 
@@ -320,7 +323,8 @@ local function new_default_wait(proxy, backup)
     return { proxy = proxy, backup = backup, is_open = true, served_at = served_at, reported_at = reported_at }
 end
 
--- Keep the backup server ready only in the first seconds of an outage. MAINT also ends the current waits.
+-- Keep the backup server ready only in the first seconds of an outage.
+-- MAINT also ends the current waits, unless the servers are unreachable.
 local function follow_outage(name, default_wait)
     local backup = default_wait.backup
     local report = backup:get_maxconn()

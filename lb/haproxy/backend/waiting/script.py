@@ -65,6 +65,7 @@ NO_USABLE_SERVER = f"{{ nbsrv le 1 }} {{ be_conn_free gt {LISTENER_SLOTS // 2} }
 NO_SERVER_DRAINS = f"connslots 0:{LISTENER_SLOTS + 1}"  # the last row; without braces, to fit an ``acl`` line
 WILL_WAIT = "{ var(txn.lb_will_wait) -m found }"  # a first pass that has found no usable server
 HAS_WAITED = f"{{ srv_name -m str {WAIT_NAME} }}"  # a first pass, with the response from the listener
+SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"
 NO_SERVER_RULE = "http-request return status 503 default-errorfiles if { var(txn.lb_no_server) -m found }"
 """Ends a request that has waited in the listener in vain."""
 NOT_STICKY_ACL = "lb.not_sticky"

@@ -14,6 +14,7 @@ from lb.haproxy.backend.waiting.plan import MAX_DEFAULT_WAIT
 from lb.haproxy.backend.waiting.script import COPY_NAME, CUT_OFF_SLOTS, GIVEN_UP_SLOTS, LISTENER_SLOTS
 from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.process.master_process import version_of
+from lb.haproxy.render.backend_settings import BackendSettings
 from lb.policy.plan import DEFAULT_WAIT
 from lb.policy.traffic.busy import MAX_UNREACHABLE_TIME
 from tests.integration.lb.haproxy.waiting_site import WaitingSite
@@ -57,6 +58,12 @@ def report_cut_off(site, slots=CUT_OFF_SLOTS):
 
 def expect_report_to_be_read(site):
     eventually(lambda: site.row(WAIT_NAME)["slim"] == str(LISTENER_SLOTS))
+
+
+def expect_two_polls(site):
+    """Wait until the script has polled the backends twice. A waiting request polls more often."""
+    polls = site.log.read_text().count(POLLED)
+    eventually(lambda: site.log.read_text().count(POLLED) >= polls + 2)
 
 
 def store_outage(site, age, check_status=REFUSED):
@@ -185,6 +192,27 @@ def test_request_beyond_the_listener_outlasts_a_reload_while_the_hosts_are_silen
     with silent_server(site):  # the new worker's first check must not replace the stored status
         site.reload(["a"])
         eventually(lambda: site.row("FRONTEND", WAIT_NAME).get("scur") in ("1", "2"))  # 2 before that poll
+    site.applications["a"].start()
+    assert pending.result().status == 200
+
+
+def test_client_without_the_password_does_not_wait_for_unreachable_servers(site):
+    start_with_full_listener(site, backend={"web": BackendSettings(basic_auth=("ann:sesame",))})
+    site.crash()
+    assert site.send().result().status == 401
+
+
+@pytest.mark.parametrize("room", [0, 1], ids=["overflow", "listener"])
+def test_request_to_unreachable_servers_keeps_waiting_while_new_requests_fail(site, room):
+    start_with_full_listener(site, room=room)
+    site.crash()
+    pending = site.send()
+    eventually(lambda: site.row("BACKEND")["scur"] == "1")
+    if room:
+        site.expect_waiting(1)
+    site.ask(f"set server web/{WAIT_NAME} state maint")  # as the script does in a long outage
+    assert site.send().result().status == 503
+    expect_two_polls(site)
     site.applications["a"].start()
     assert pending.result().status == 200
 

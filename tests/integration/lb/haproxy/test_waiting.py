@@ -514,10 +514,21 @@ def test_rejection_stays_in_the_first_pass_with_basic_auth(generated):
 
     def has_rejected_in_the_first_pass():
         before = int(generated.row(WAIT_NAME)["stot"])
-        assert [generated.send().result().status for _ in range(5)] == [503] * 5
+        statuses = [generated.send(path=path).result().status for path in ("/", "/private") * 5]
+        assert statuses == [503, 401] * 5
         return int(generated.row(WAIT_NAME)["stot"]) < before + 5
 
     eventually(has_rejected_in_the_first_pass)
+
+
+@pytest.mark.parametrize(
+    "line", ["http-request del-header Authorization", "http-after-response set-header X-Served-By %s"]
+)
+def test_protected_page_is_private_after_a_wait(generated, line):
+    generated.start(line, backend={"web": BackendSettings(basic_auth=("a:b",))})
+    reply = generated.after_waiting(lambda: generated.send(headers={"Authorization": "Basic YTpi"}))
+    assert reply.status == 200
+    assert reply.headers.count(("cache-control", "private")) == 1
 
 
 def test_limit_spares_the_files_of_a_page_while_its_server_drains(generated):
