@@ -22,7 +22,7 @@ from lb.haproxy.check_trial import has_plain_check, passes, try_check
 from lb.haproxy.config.bind import listeners
 from lb.haproxy.config.includes import FileSet
 from lb.haproxy.config.ipv6 import ipv6_ports, why_no_ipv6
-from lb.haproxy.config.maxconn import DESCRIPTORS_PER_CONNECTION, LOW_MAXCONN, limits_connections
+from lb.haproxy.config.maxconn import DESCRIPTORS_PER_CONNECTION, is_low, limits_connections
 from lb.haproxy.config.pages import find_page, read_page
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.config.proxy import CheckRequest
@@ -75,7 +75,7 @@ def make_renderer(
         # A custom validation command may run HAProxy elsewhere, where the script has another path.
         has_lua=not config.validate_command and has_lua(config.haproxy_binary),
         other_sections=tuple(sections_of(files.others)),
-        has_low_maxconn=_find_maxconn(config, previous) <= LOW_MAXCONN,
+        has_low_maxconn=is_low(_find_maxconn(config, previous)),
     )
     return Renderer(render, template, host), tuple(warnings)
 

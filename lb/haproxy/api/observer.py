@@ -28,7 +28,7 @@ from msgspec.structs import replace
 from gossip.serving.batches import collect_in_batches
 from lb.haproxy.api import show_stat
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
-from lb.haproxy.api.server_table import parse_identity
+from lb.haproxy.api.server_table import parse_identity, parse_maxconn, parse_number
 from lb.policy.error_rate import ErrorRates
 from lb.policy.view import ServerName, WorkerView
 from lb.system.offload import offload
@@ -221,8 +221,8 @@ class WorkerObserver:
                 self.last_reading = replace(self.last_reading, servers=dict(self.last_reading.servers))
             return
         servers, backends = await show_stat.parse(table, self.last_reading.servers)
-        requests, groups = _number(info, "CumReq"), _number(info, "NbThreadGroups") or 1
-        maxconn = _number(info, "Hard_maxconn")
+        requests, groups = parse_number(info, "CumReq"), parse_number(info, "NbThreadGroups") or 1
+        maxconn = parse_maxconn(info)
         await self._use(WorkerView(parse_identity(info), start, servers, backends, requests, groups, maxconn))
         self._backends, self._read_at, self._all_read_at = _parse_backends(table), {}, start
 
@@ -278,12 +278,6 @@ class WorkerObserver:
         if activity != self._activity.get(command):
             self._activity[command], self._active_at = activity, trio.current_time()
         return info, table
-
-
-def _number(info: str, name: str) -> int | None:
-    """Return a number in the response to ``show info``, or None if this version of HAProxy lacks it."""
-    found = re.search(rf"^{name}: (\d+)$", info, re.MULTILINE)
-    return None if found is None else int(found[1])
 
 
 def _parse_backends(table: str) -> dict[str, _Backend]:

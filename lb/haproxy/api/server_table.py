@@ -209,6 +209,17 @@ def parse_identity(response: str) -> WorkerIdentity:
         raise HAProxyError(f"haproxy's response to 'show info' contains no pid: {response[:80]!r}") from error
 
 
+def parse_number(response: str, name: str) -> int | None:
+    """Return a number in a response to ``show info``, or None if this version of HAProxy lacks it."""
+    found = re.search(rf"^{name}: (\d+)$", response, re.MULTILINE)
+    return None if found is None else int(found[1])
+
+
+def parse_maxconn(response: str) -> int | None:
+    """Return the global ``maxconn`` with which a worker has started, from its response to ``show info``."""
+    return parse_number(response, "Hard_maxconn")
+
+
 def parse_version(response: str) -> tuple[int, int]:
     """Return the version in a response to ``show info``, or (0, 0) if it has none."""
     found = re.search(r"^Version: (\d+)\.(\d+)", response, re.MULTILINE)

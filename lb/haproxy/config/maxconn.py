@@ -14,6 +14,11 @@ A waiting request can use two connections, so a low ``maxconn`` narrows the defa
 """
 
 
+def is_low(maxconn: int) -> bool:
+    """Return whether a HAProxy with this `maxconn` lacks the room for the whole default wait."""
+    return maxconn <= LOW_MAXCONN
+
+
 def global_limits(sections: Sequence[Section], keyword: str) -> list[int]:
     """Return the limits of the global lines with `keyword`, except 0, with which HAProxy chooses a limit."""
     lines = (line.words for section in sections if section.keyword == "global" for line in section.lines)
@@ -26,4 +31,4 @@ def limits_connections(sections: Sequence[Section]) -> bool:
     if global_limits(sections, "maxconn"):
         return True
     descriptor_limits = global_limits(sections, "fd-hard-limit")
-    return any(limit // DESCRIPTORS_PER_CONNECTION <= LOW_MAXCONN for limit in descriptor_limits)
+    return any(is_low(limit // DESCRIPTORS_PER_CONNECTION) for limit in descriptor_limits)

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from lb.haproxy.api.blocking_socket import CREDENTIALS, connected, send_command
+from lb.haproxy.api.server_table import parse_maxconn
 from lb.haproxy.process.discovery import RunningMaster, identify
 
 NAME = "haproxy"
@@ -26,7 +27,6 @@ _VARIABLE = re.compile(r"^(?!HAPROXY_|NOTIFY_SOCKET)([A-Za-z_][A-Za-z0-9_]*)=(.*
 
 A configuration can still use the ``HAPROXY_*`` variables, because HAProxy sets them itself.
 """
-_HARD_MAXCONN = re.compile(r"^Hard_maxconn: (\d+)$", re.MULTILINE)
 _last_seen: dict[Path, RunningMaster] = {}
 """The master last seen on each socket. It is used while the master re-executes and is unreachable."""
 
@@ -94,10 +94,9 @@ def environment(master_socket: Path) -> dict[str, str] | None:
 def worker_maxconn(master_socket: Path) -> int | None:
     """Return the global ``maxconn`` with which the running worker has started, or None if unknown."""
     try:
-        found = _HARD_MAXCONN.search(send_command(master_socket, "@1 show info", _SOCKET_TIMEOUT))
+        return parse_maxconn(send_command(master_socket, "@1 show info", _SOCKET_TIMEOUT))
     except OSError:
         return None
-    return None if found is None else int(found[1])
 
 
 def files_read_by(master_socket: Path, planned_file: Path | None = None) -> tuple[Path, ...]:
