@@ -39,7 +39,8 @@ _WAITS: Mapping[str, tuple[str, str]] = {
     WaitReason.LAST: ("another server to be UP", "start a server: the last servers of a backend are kept"),
     WaitReason.DISPUTED: (
         "haproxy to report the servers DOWN, or their members to return or leave",
-        "restart the agents of these servers, or stop the servers",
+        "restart the agents of these servers, or stop servers that you no longer need; "
+        "if an agent is running, run 'gossip doctor' on its host",
     ),
     WaitReason.SILENT: ("unresponsive servers to recover, in case they are only cut off (at most 30s)", ""),
     WaitReason.MINORITY: (

@@ -101,13 +101,15 @@ class BackendHealth(Struct, frozen=True, dict=True):
         """The backend's severity, and a text such as "api: 0 of 2 servers healthy". The first rule wins."""
         count = count_text(self.healthy, self.servers, self.drained)
         hint = f" ({SHARED_CAUSE})" if self.fail_alike else ""
+        # A server that has just gone down has caused retries. The count of healthy servers says enough.
+        has_only_gone_down = self.down and not self.kept and not self.from_servers.errors
         rules = (
             (self.is_in_maintenance, Severity.WARNING, f"in maintenance, {count}"),
             (not self.healthy, Severity.CRITICAL, count + hint),
             (not self.serving, Severity.CRITICAL, f"{count}, but none gets requests"),
             (self.is_failing, Severity.CRITICAL, self._error_text() + hint),
             (self.ejected, Severity.WARNING, f"{count}, {self._ejected_text()}"),
-            (self.failing, Severity.WARNING, self._error_text()),
+            (self.failing and not has_only_gone_down, Severity.WARNING, self._error_text()),
             (self.slow, Severity.WARNING, f"the health check times out at {counted(self.slow, 'server')}"),
             (self.excess_delay or self.backlogged, Severity.WARNING, count),
             (self.is_on_backup, Severity.WARNING, f"{count}, only backups in use"),

@@ -40,7 +40,7 @@ EDIT_WINDOW = 600.0
 _READ_LOG = "read the application's log"
 _HANGING = "the application hangs or waits for a dependency, or the network drops large packets"
 _TEST_MTU = "if a server's HOST answers 'ping' but not 'ping -s 2000 HOST', correct the MTU"
-_CLOSING = "connections to the servers fail or close without a response"
+_CLOSING = "connections fail or close without a response"
 _INVALID = "responses were invalid, incomplete or too late", "search HAProxy's log for 'request failed'"
 _LOST = (
     "requests lost their connection: the application has crashed, or has closed an idle connection just as "

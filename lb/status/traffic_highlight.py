@@ -158,6 +158,7 @@ def _hosts(
     for name, each in backends.items():
         if each.severity is Severity.OK:  # otherwise the headline may say that requests pile up
             faults += ((name, _Candidate(text)) for text in _pile_ups(name, poll))
+            faults += ((name, _Candidate(text)) for text in _unfinished_responses(name, poll))
     for name, candidate in faults:
         if (backend := backends.get(name)) is not None:
             yield candidate._replace(size=(backend.responses_per_second or 0) / max(1, backend.servers))
@@ -194,6 +195,20 @@ def _pile_ups(backend: str, poll: AssessedPoll) -> Iterator[str]:
             continue
         if server.waiting >= PILE_UP_FACTOR * (of_all - server.waiting) / (len(servers) - 1):
             yield f"{server.waiting} requests wait for a response from {name.server} in {backend}"
+
+
+def _unfinished_responses(backend: str, poll: AssessedPoll) -> Iterator[str]:
+    """Yield a text for each server that sends only headers, as when the network drops large packets."""
+    servers = poll.backend(backend).servers
+    unfinished = {name: each.unfinished_responses for name, each in servers.items()}
+    # A peer that finishes its responses shows that they are not all streams.
+    of_peers = [unfinished[name] for name, each in servers.items() if each.recent.timed]
+    if not of_peers:
+        return
+    limit = max(MIN_BACKLOG, PILE_UP_FACTOR * max(of_peers))
+    for name, server in servers.items():
+        if server.recent.total >= MIN_COMPARED_RESPONSES and unfinished[name] >= limit:
+            yield f"{unfinished[name]} responses from {name.server} in {backend} have not finished"
 
 
 def _differences(status: BalancerStatus) -> Iterator[_Candidate]:

@@ -1,4 +1,4 @@
-"""A host that asks for its notes learns only about its own ports. An undone edit has a note."""
+"""A host that asks for its notes learns which ports are unreachable. An undone edit has a note."""
 
 import pytest
 
@@ -23,6 +23,20 @@ async def test_each_host_is_told_only_its_own_unreachable_port(site):
                 for name, host in hosts.items():
                     (response,) = await host.queries.collect(query, 1)
                     assert decode_notes(response.payload).unconnected_ports == [ports[name]]
+
+
+async def test_another_member_learns_which_host_accepts_no_connections(site):
+    query = QueryRequest(name=HOST_HEALTH, payload=NOTES, wants_acks=False, timeout=TIMEOUT)
+    async with balancing(site) as scene:
+        await scene.join_server("a", free_port())
+        observer = await scene.join("observer")
+        await scene.runs("a")
+        async for attempt in Retry():
+            with attempt:
+                (response,) = await observer.queries.collect(query, 1)
+                ports, texts = decode_notes(response.payload)
+                assert not ports
+                assert any("on a: nothing accepts connections" in text for text in texts)
 
 
 async def test_status_names_a_manual_edit_after_it_was_undone(site):

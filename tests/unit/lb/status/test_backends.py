@@ -128,6 +128,15 @@ def test_headline_names_the_backend_that_has_a_problem(api, severity, text):
     assert headline(health_of(["web", "api"], view), []) == (severity, text)
 
 
+def test_retries_at_a_server_that_has_gone_down_are_no_second_fault():
+    site = Site(2)
+    site.servers[0] = replace(UP, attempts=AttemptCounters(20, redispatched=20))
+    site.servers[1] = replace(UP, attempts=AttemptCounters(20))
+    assert site.run(1, (0, 0), (20, 0)) == ("warning", "api: requests are retried or cancelled, at 0")
+    site.servers[0] = replace(site.servers[0], traffic=Traffic.DOWN)
+    assert site.run(1) == ("warning", "api: 1 of 2 servers healthy")
+
+
 def test_worst_problem_leads_the_headline():
     warnings = [HealthLine(Severity.WARNING, "w")] * 3
     backends = health_of(["api"], WorkerView(servers={SERVER: UP}))

@@ -10,7 +10,7 @@ from gossip.drain.health_query import Severity
 from gossip.system.wall_clock import WallClock
 from lb.cli.format_status import WIDTH, format_status
 from lb.haproxy.api import show_stat
-from lb.policy.assessment import AssessedPoll
+from lb.policy.assessment import AssessedPoll, Assessment
 from lb.policy.error_rate import ErrorRates
 from lb.policy.view import AttemptCounters, ServerName, ServerView, Traffic, WorkerIdentity, WorkerView
 from lb.status.findings import flapping_findings
@@ -414,6 +414,42 @@ def test_first_line_names_a_server_that_is_too_slow_to_have_a_response_time(wait
     site.view = view(1, waiting)
     site.rates.observe(site.view)
     assert site.status.highlight == ("8 requests wait for a response from s1 in web" if is_named else "")
+
+
+@pytest.mark.parametrize(
+    ("peer", "own", "is_named"),
+    [
+        pytest.param((20, 0), (8, 8), True, id="large packets are lost"),
+        pytest.param((20, 0), (7, 7), False, id="a few downloads"),
+        pytest.param((20, 0), (20, 8), False, id="streams beside pages"),
+        pytest.param((20, 3), (8, 8), False, id="the peer has streams too"),
+        pytest.param((0, 0), (8, 8), False, id="only streams, and a new server"),
+    ],
+)
+def test_first_line_names_a_server_that_alone_finishes_no_response(peer, own, is_named):
+    def view(at, *counts):
+        servers = {
+            ServerName("web", f"s{number}"): ServerView(
+                Traffic.ACTIVE,
+                requests=unfinished,
+                responses=responses,
+                response_time=0.02,
+                attempts=AttemptCounters(responses),
+            )
+            for number, (responses, unfinished) in enumerate(counts)
+        }
+        return WorkerView(WorkerIdentity(2, 0), at, servers)
+
+    site = Site()
+    site.rates.observe(view(1, (0, 0), (0, 0)))
+    site.view = view(2, peer, own)
+    site.rates.observe(site.view)
+    assert site.status.highlight == ("8 responses from s1 in web have not finished" if is_named else "")
+
+
+def test_request_in_a_queue_or_without_a_header_is_no_unfinished_response():
+    server = Assessment(ServerView(Traffic.ACTIVE, requests=10, queued=3), waiting=2)
+    assert server.unfinished_responses == 5
 
 
 def test_first_line_names_no_improvement_and_no_single_visitor():
