@@ -18,11 +18,17 @@ import msgspec
 from gossip.agent.config.image_defaults import IS_IN_IMAGE
 from gossip.errors import ConfigError
 from gossip.text.host_port import host_port
+from lb.haproxy.backend.traits import waits_by_default
 from lb.haproxy.check_trial import has_plain_check, passes, try_check
 from lb.haproxy.config.bind import listeners
 from lb.haproxy.config.includes import FileSet
 from lb.haproxy.config.ipv6 import ipv6_ports, why_no_ipv6
-from lb.haproxy.config.maxconn import DESCRIPTORS_PER_CONNECTION, is_low, limits_connections
+from lb.haproxy.config.maxconn import (
+    DESCRIPTORS_PER_CONNECTION,
+    is_low,
+    limits_connections,
+    records_low_maxconn,
+)
 from lb.haproxy.config.pages import find_page, read_page
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.config.proxy import CheckRequest
@@ -75,23 +81,26 @@ def make_renderer(
         # A custom validation command may run HAProxy elsewhere, where the script has another path.
         has_lua=not config.validate_command and has_lua(config.haproxy_binary),
         other_sections=tuple(sections_of(files.others)),
-        has_low_maxconn=is_low(_find_maxconn(config, previous)),
+        has_low_maxconn=_has_low_maxconn(config, previous),
     )
     return Renderer(render, template, host), tuple(warnings)
 
 
-def _find_maxconn(config: LbConfig, previous: ParsedConfig) -> int:
-    """Return the ``maxconn`` that HAProxy derives from its file descriptor limit.
+def _has_low_maxconn(config: LbConfig, previous: ParsedConfig) -> bool:
+    """Return whether HAProxy derives a low ``maxconn`` from its file descriptor limit.
 
-    If the running worker cannot show that, assume the limit of this process. systemd and the container
-    runtimes give each service the same limit by default.
+    If the running worker cannot show that, keep what the `previous` file has recorded. A wrong guess would
+    cost a reload, and become the target of a rollback. Without a record, assume the limit of this process:
+    systemd and the container runtimes give each service the same limit by default.
     """
     if not limits_connections(previous.sections):  # otherwise, the worker's value comes from a line
         running = worker_maxconn(config.sockets.existing_master())
         if running is not None:
-            return running
+            return is_low(running)
+    if any(map(waits_by_default, previous.proxies.values())):
+        return records_low_maxconn(previous.sections)
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return hard_limit // DESCRIPTORS_PER_CONNECTION
+    return is_low(hard_limit // DESCRIPTORS_PER_CONNECTION)
 
 
 def _keep_working_checks(

@@ -45,7 +45,7 @@ def read_rules(config: ParsedConfig | None, eject: Mapping[str, Eject]) -> dict[
             affinity=affinity_of(proxy),
             has_page_cookie=has_page_cookie(proxy),
             has_own_fallback=name in with_fallback,
-            waits_by_default=_waits_by_default(proxy),
+            waits_by_default=waits_by_default(proxy),
             waits_if_unreachable=_waits_if_unreachable(proxy),
             may_close_streams=_has_default_keepalive(proxy, is_generated=config.managed is None),
             connect_timeout=proxy.connect_timeout or 0.0,
@@ -65,6 +65,11 @@ def waits_for_server(proxy: Proxy) -> bool:
     return any(proxy.find(*words) is not None for words in rules)
 
 
+def waits_by_default(proxy: Proxy) -> bool:
+    """Return whether the requests of `proxy` wait although `wait_for_server` is not set."""
+    return any(line.words[3:5] == ("id", str(DEFAULT_SERVER_ID)) for line in proxy.section.lines)
+
+
 def marks_down_on_error(proxy: Proxy) -> bool:
     """Return whether failed requests mark a server DOWN. Unlike `Tuning`, this covers an operator's lines."""
     return server_options(proxy.default_options).get("on-error") == "mark-down"
@@ -75,13 +80,9 @@ def is_managed(backend: Section) -> bool:
     return any(line.directive not in NO_WAIT_LINES for line in backend.lines)
 
 
-def _waits_by_default(proxy: Proxy) -> bool:
-    return any(line.words[3:5] == ("id", str(DEFAULT_SERVER_ID)) for line in proxy.section.lines)
-
-
 def _waits_if_unreachable(proxy: Proxy) -> bool:
     """Return whether the requests of `proxy` should wait, and not keep connecting, in a network outage."""
-    return marks_down_on_error(proxy) if _waits_by_default(proxy) else waits_for_server(proxy)
+    return marks_down_on_error(proxy) if waits_by_default(proxy) else waits_for_server(proxy)
 
 
 def _has_default_keepalive(proxy: Proxy, *, is_generated: bool) -> bool:

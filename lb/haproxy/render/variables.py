@@ -13,6 +13,7 @@ from lb.haproxy.backend.modes import Mode
 from lb.haproxy.backend.tuning import Tuning, decide
 from lb.haproxy.backend.waiting import script
 from lb.haproxy.backend.waiting.plan import DEFAULTS_LINES, Waiting, frontend_rules
+from lb.haproxy.config.maxconn import LOW_MAXCONN_LINE
 from lb.haproxy.config.pages import page_arguments
 from lb.haproxy.config.parser import BLANK_DIGEST, Section, split_words
 from lb.haproxy.config.proxy import CheckRequest, Proxy
@@ -87,7 +88,7 @@ class TemplateVariables(Struct, frozen=True):
         log_lines = _log_lines(config, self.host)
         return {
             "config": {**to_builtins(config), "frontends": frontends, "defaults_lines": defaults_lines},
-            "global_defaults": tuple(_global_defaults(config, additions)),
+            "global_defaults": tuple(_global_defaults(config, self.host, additions)),
             "discards_request_log": _discards_request_log(config),
             "log_lines": log_lines,
             "host_capture": HOST_CAPTURE if HOST_SAMPLE in "".join((*log_lines, *defaults_lines)) else "",
@@ -193,7 +194,7 @@ def _server_variables(server: Server) -> Variables:
     return {"name": server.name, "address": server.address, "id": server.id, "weight": server.weight}
 
 
-def _global_defaults(config: RenderConfig, additions: Additions) -> Iterator[str]:
+def _global_defaults(config: RenderConfig, host: HostFacts, additions: Additions) -> Iterator[str]:
     """Yield the lines of ``global`` that depend on other settings. The operator's lines follow them."""
     keywords = {line.split()[0] for line in config.global_lines}
     if keywords.isdisjoint(("maxconn", "ulimit-n", "fd-hard-limit")):
@@ -206,6 +207,9 @@ def _global_defaults(config: RenderConfig, additions: Additions) -> Iterator[str
         yield f"close-spread-time {config.close_spread_time}"
     if additions.waiting:
         yield from script.global_lines(config.directory, keywords)
+    if host.has_low_maxconn and any(each.is_default for each in additions.waiting.values()):
+        yield "# HAProxy has few file descriptors, so requests wait only once the health checks have failed."
+        yield LOW_MAXCONN_LINE
 
 
 def _discards_request_log(config: RenderConfig) -> bool:

@@ -15,17 +15,38 @@ def marks_down(balancer):
     return "on-error mark-down" in balancer.config.read_text()
 
 
-def test_haproxy_that_starts_later_with_few_descriptors_narrows_the_wait(site):
+def start_with_few_descriptors(site):
     program = site.folder / "haproxy"
     program.write_text('#!/bin/sh\nexec prlimit --nofile=4096 haproxy "$@"\n')
     program.chmod(0o755)
     balancer = site.add_balancer(flags={"haproxy-binary": program})
     eventually(lambda: not marks_down(balancer), what=balancer.log)
+    return balancer
+
+
+def test_haproxy_that_starts_later_with_few_descriptors_narrows_the_wait(site):
+    balancer = start_with_few_descriptors(site)
     # While a line hides the limit of descriptors, gossip-lb must remember that limit.
     for settings in '[lb.haproxy]\nglobal_lines = ["maxconn 500"]', "":
         balancer.settings.write_text(settings)
         balancer.command("reload").check_returncode()
     assert not marks_down(balancer)
+
+
+def test_restart_of_both_programs_is_no_change_that_a_rollback_would_undo(site):
+    balancer = start_with_few_descriptors(site)
+    site.add_host(application=STATIC)
+    eventually(balancer.in_rotation)
+    site.wait_until_idle()
+    balancer.settings.write_text('[lb.backend.web]\nlines = ["http-response set-header X-Mistake 1"]')
+    balancer.command("reload").check_returncode()
+    balancer.stop_daemon()
+    balancer.kill_haproxy()
+    balancer.start_daemon()
+    eventually(lambda: balancer.in_rotation() and not marks_down(balancer), what=balancer.log)
+    site.wait_until_idle()
+    balancer.command("rollback").check_returncode()
+    assert "X-Mistake" not in balancer.config.read_text()
 
 
 def test_maxconn_of_a_manual_edit_does_not_narrow_the_wait(site):

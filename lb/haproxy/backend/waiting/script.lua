@@ -12,6 +12,7 @@ local ID_HEADER = "X-Gossip-Wait" -- a key in the listener's table, a comma, and
 local DEFAULT_SERVER_ID = 2147483646 -- of the backup server, in a backend that waits by default
 local DEFAULT_WAIT_MS, OUTAGE_POLL_MS = 15000, 500
 local CUT_OFF_WAIT_MS = 30000 -- replaces DEFAULT_WAIT_MS if the servers are unreachable
+local LATE_CHECKS_MS = 8000 -- added from HAProxy 3.0, whose health checks keep such servers UP that much longer
 local CUT_OFF_SLOTS = LISTENER_SLOTS - 1 -- gossip-lb reports such an outage with this maxconn
 local GIVEN_UP_SLOTS = LISTENER_SLOTS - 2 -- instead, for a backend whose requests keep connecting
 local REPORT_MS = 4000 -- a report of CUT_OFF_SLOTS applies to an outage that begins within this time
@@ -325,7 +326,7 @@ end
 
 -- Keep the backup server ready only in the first seconds of an outage.
 -- MAINT also ends the current waits, unless the servers are unreachable.
-local function follow_outage(name, default_wait)
+local function follow_outage(name, default_wait, cut_off_wait_ms)
     local backup = default_wait.backup
     local report = backup:get_maxconn()
     if report == CUT_OFF_SLOTS then
@@ -336,7 +337,7 @@ local function follow_outage(name, default_wait)
     if report ~= LISTENER_SLOTS then
         backup:set_maxconn(tostring(LISTENER_SLOTS))
     end
-    local wait_ms = is_cut_off(name) and CUT_OFF_WAIT_MS or DEFAULT_WAIT_MS
+    local wait_ms = is_cut_off(name) and cut_off_wait_ms or DEFAULT_WAIT_MS
     local closes_at = default_wait.served_at + OUTAGE_POLL_MS + wait_ms
     if default_wait.proxy:get_stats().act > 0 then
         default_wait.served_at = now_ms()
@@ -358,9 +359,11 @@ core.register_task(function()
             default_waits[name] = new_default_wait(proxy, backup)
         end
     end
+    local major_version = tonumber(core.get_info().Version:match("^%d+"))
+    local cut_off_wait_ms = CUT_OFF_WAIT_MS + (major_version >= 3 and LATE_CHECKS_MS or 0)
     while next(default_waits) do
         for name, default_wait in pairs(default_waits) do
-            follow_outage(name, default_wait)
+            follow_outage(name, default_wait, cut_off_wait_ms)
         end
         core.msleep(OUTAGE_POLL_MS)
     end

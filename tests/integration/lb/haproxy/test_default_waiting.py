@@ -133,6 +133,7 @@ def test_long_outage_ends_the_waits_and_shows_the_backend_as_down(site):
 def test_outage_of_unreachable_servers_has_its_own_time_until_they_recover(site, slots, wait_ms):
     assert CUT_OFF_WINDOW in site.script
     set_constant(site, "CUT_OFF_WAIT_MS", wait_ms)
+    set_constant(site, "LATE_CHECKS_MS", 0)
     set_constant(site, "REPORT_MS", 0)
     start(site, outage_ms=TIMEOUT * 2000)
     site.crash()
@@ -146,6 +147,22 @@ def test_outage_of_unreachable_servers_has_its_own_time_until_they_recover(site,
     site.applications["a"].start()
     eventually(lambda: site.row(WAIT_NAME)["status"] != "MAINT")
     assert site.after_waiting(site.send).status == 200
+
+
+def test_backend_with_unreachable_servers_goes_down_later_from_haproxy_3(site):
+    """Without the default wait, such servers stay UP about 8 s longer than with HAProxy 2.6."""
+    set_constant(site, "CUT_OFF_WAIT_MS", 0)
+    for name in ("LATE_CHECKS_MS", "REPORT_MS"):
+        set_constant(site, name, TIMEOUT * 2000)
+    start(site, outage_ms=TIMEOUT * 2000)
+    report_cut_off(site)
+    expect_report_to_be_read(site)
+    site.crash()
+    if version_of("haproxy") < (3, 0):
+        expect_down(site)
+        return
+    expect_two_polls(site)
+    assert site.row("BACKEND")["status"] == "UP"
 
 
 def start_with_full_listener(site, *, is_cut_off=True, room=0, **arguments):

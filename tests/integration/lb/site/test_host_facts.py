@@ -219,3 +219,14 @@ def test_running_haproxy_shows_its_own_descriptor_limit(host, monkeypatch):
     monkeypatch.setattr("resource.getrlimit", lambda _: (1024, 524_288))
     with host.haproxy(prefix=("prlimit", "--nofile=700")):
         assert not marks_down(host.generated())
+
+
+@pytest.mark.haproxy
+@pytest.mark.parametrize(("first_limit", "later_limit"), [(4096, 524_288), (524_288, 4096)])
+def test_haproxy_that_is_not_running_keeps_the_descriptor_limit_of_the_previous_file(
+    host, monkeypatch, first_limit, later_limit
+):
+    monkeypatch.setattr("resource.getrlimit", lambda _: (1024, first_limit))
+    previous = rendered(host.generated())
+    monkeypatch.setattr("resource.getrlimit", lambda _: (1024, later_limit))
+    assert rendered(host.generated(found=on_disk(previous))) == previous

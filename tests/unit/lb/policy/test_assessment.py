@@ -43,3 +43,8 @@ def test_each_response_has_the_estimated_time_unless_that_is_unknown():
     assert (recent.timed, recent.seconds) == (3000, pytest.approx(300, rel=0.01))
     untimed = WorkerView(servers={A: replace(timed, response_time=None)})
     assert AssessedPoll(rates, untimed, 1).server(A).recent == Responses(3000)
+
+
+def test_request_in_a_queue_or_without_a_header_is_no_unfinished_response():
+    server = Assessment(ServerView(Traffic.ACTIVE, requests=10, queued=3), waiting=2)
+    assert server.unfinished_responses == 5

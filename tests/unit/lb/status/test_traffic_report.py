@@ -10,7 +10,7 @@ from gossip.drain.health_query import Severity
 from gossip.system.wall_clock import WallClock
 from lb.cli.format_status import WIDTH, format_status
 from lb.haproxy.api import show_stat
-from lb.policy.assessment import AssessedPoll, Assessment
+from lb.policy.assessment import AssessedPoll
 from lb.policy.error_rate import ErrorRates
 from lb.policy.view import AttemptCounters, ServerName, ServerView, Traffic, WorkerIdentity, WorkerView
 from lb.status.findings import flapping_findings
@@ -445,11 +445,6 @@ def test_first_line_names_a_server_that_alone_finishes_no_response(peer, own, is
     site.view = view(2, peer, own)
     site.rates.observe(site.view)
     assert site.status.highlight == ("8 responses from s1 in web have not finished" if is_named else "")
-
-
-def test_request_in_a_queue_or_without_a_header_is_no_unfinished_response():
-    server = Assessment(ServerView(Traffic.ACTIVE, requests=10, queued=3), waiting=2)
-    assert server.unfinished_responses == 5
 
 
 def test_first_line_names_no_improvement_and_no_single_visitor():
