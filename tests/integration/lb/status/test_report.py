@@ -112,6 +112,22 @@ async def test_each_backend_has_its_own_facts_and_notes(site, monkeypatch):
                 assert {backend for _, backend in notes_of(await request(site))} <= {"web"}
 
 
+async def test_closed_ports_of_another_host_do_not_displace_the_other_notes(site):
+    closed = [f"api{number}" for number in range(12)]
+    routes = {"*": "web"} | {f"{name}.example": name for name in closed}
+    query = QueryRequest(name=HOST_HEALTH, payload=NOTES, wants_acks=False, timeout=TIMEOUT)
+    async with application({"/up": 500}) as broken, balancing(site, **CHECKS, routes=routes) as scene:
+        await scene.join("a", **{f"svc.{name}": str(free_port()) for name in closed})
+        host = await scene.join("b", **{"svc.web": broken})
+        async for attempt in Retry():
+            with attempt:
+                (response,) = await host.queries.collect(query, 1)
+                texts = " ".join(decode_notes(response.payload).texts)
+                assert "web on b: the health check" in texts
+                assert "on a: nothing accepts connections" in texts
+                assert "more; run" in texts
+
+
 async def test_rows_show_which_backend_is_sticky_and_which_is_a_tcp_service(site):
     backends = {"web": {"sticky_cookie": "S"}, "db": {"tcp_listen": f"{HOST}:{free_port()}"}}
     routes = {"*": "web", "a.example": "empty"}
