@@ -160,7 +160,13 @@ OF_BACKEND = {
     ),
     "basic_auth": Row(
         ["ann:a"],
-        {OWN: [sha256(b"ann:a").hexdigest(), "auth realm $NAME unless", "txn.lb_authorized"]},
+        {
+            OWN: [
+                sha256(b"ann:a").hexdigest(),
+                "auth realm $NAME unless { fe_name -m str lb:wait } || lb.password",
+                "txn.lb_authorized",
+            ]
+        },
     ),
     "basic_auth_paths": Row(
         ["/own"], {OWN: ["beg /own/", "!lb_protected", ...]}, {"backend.$NAME.basic_auth": ["ann:a"]}
