@@ -6,7 +6,8 @@ queue on the peers, or the peers fail in its place. The experiment is repeated a
 queues have emptied. An ejection that helps ends after `BACKOFF`, to see whether the server works again.
 
 With `Eject.DEAD`, the default, only a server that serves nothing is ejected. The backend then loses no useful
-capacity. Without a server that still works in part, clients that retry can keep the peers overloaded.
+capacity. Without a server that still works in part, clients that retry can keep the peers overloaded. A cold
+server then needs no `Trigger.WARM_UP`, because it stays in rotation as soon as it serves some requests.
 
 `lb.policy.traffic.evidence` finds the failing servers, and `lb.policy.traffic.backlogs` the slow servers.
 `Kept` lists the reasons not to eject such a server.
@@ -206,7 +207,9 @@ class EjectionRound:
             return Trigger.RESPONDS
         if self._now < record.until:
             return None
-        return Trigger.WARM_UP if _may_be_cold(record, experiment.evidence) else Trigger.RETRY
+        if self._backend.rules.eject is Eject.FAILING and _may_be_cold(record, experiment.evidence):
+            return Trigger.WARM_UP
+        return Trigger.RETRY
 
     def _end(self, record: ServerRecord, experiment: Experiment, change: Trigger) -> Event:
         history, duration = record.history, PROBATION_TIME

@@ -12,6 +12,7 @@ from lb.policy.traffic.inputs import Affinity, BackendRules, Eject
 from lb.policy.traffic.report import Kept
 from lb.policy.traffic.states import State, Trigger
 from tests.unit.lb.policy.judged_site import Site, fall_behind
+from tests.unit.lb.queries.harness import DOWN, UP
 
 
 def default_site(affinity=Affinity.NONE, rate=30):
@@ -35,6 +36,38 @@ def ejections(scenario):
 def test_a_dead_server_fails_under_three_percent_after_15_seconds(fault, load):
     world = World(three_hosts(Host(fault=fault, begins=5), load), eject=Eject.DEAD).run()
     assert world.failed(since=5 + 15) < 3
+
+
+@pytest.mark.parametrize("was_running", [False, True], ids=["new host", "restart"])
+def test_a_server_that_is_dead_from_its_start_fails_under_three_percent_after_15_seconds(was_running):
+    site = Site(3, rate=30)
+    site.rules = {"web": BackendRules(eject=Eject.DEAD)}
+    site.run(5 if was_running else 0)
+    site.show("a", DOWN)
+    site.run(1)
+    site.show("a", UP)
+    site.errors = {"a": 1}
+    site.run(15)
+    sent, failed = site.sent, site.failed
+    site.run(45)
+    assert site.failed - failed < 0.03 * (site.sent - sent)
+
+
+@pytest.mark.parametrize("load", [0.15, 0.5])
+def test_a_cold_server_that_serves_some_requests_warms_up(load):
+    cold = Host(fault=Fault.COLD, begins=10, warm_after=450)
+    world = World(three_hosts(cold, load, seconds=250), eject=Eject.DEAD).run()
+    server, *_ = world.proxy.servers.values()
+    assert server.application.received > cold.warm_after
+    assert not server.is_drained
+
+
+@pytest.mark.parametrize("load", [0.5, 0.8])
+def test_a_cold_server_that_serves_nothing_at_first_fails_no_more_requests_than_without_ejection(load):
+    scenario = three_hosts(Host(fault=Fault.COLD, begins=10, share=3), load)
+    judged, plain = (World(scenario, eject=eject).run() for eject in (Eject.DEAD, Eject.NEVER))
+    assert judged.has_acted
+    assert judged.failed() <= plain.failed()
 
 
 def test_a_dead_server_is_ejected_only_after_some_seconds_and_returns_after_its_repair():
