@@ -29,11 +29,6 @@ class Assessment(Struct, frozen=True, gc=False):
     waiting: int = 0  # see `ErrorRates.waiting`
     is_failing: bool = False  # it is clearly worse than the other servers, or mostly fails
 
-    @property
-    def unfinished_responses(self) -> int:
-        """The responses of which the server has sent the header, but not the end."""
-        return self.view.requests - self.view.queued - self.waiting
-
 
 Assessments = Mapping[ServerName, Assessment]
 

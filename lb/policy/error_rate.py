@@ -170,7 +170,7 @@ class ErrorRates:
         An abandoned request may still count as waiting. It then hides one stream, but never a WebSocket.
         """
         still_open = self._open.get(name, _NOTHING_OPEN)
-        return still_open.informed > 0 or _streams(server, still_open) > 0
+        return still_open.informed > 0 or server.unfinished_responses(still_open.waiting) > 0
 
     def _received(self, before: WorkerView, after: WorkerView) -> Iterator[tuple[Subject, Responses]]:
         """Yield the counts of each server and backend between the two views."""
@@ -200,7 +200,8 @@ class ErrorRates:
             ended = _ends(previous, server, was_open, shared, has_tunnels=name.backend in self._with_tunnels)
             self._open[name] = ended.still_open
             ends[name.backend].append(ended)
-            new_streams = _streams(server, ended.still_open) - _streams(previous, was_open)
+            streams = server.unfinished_responses(ended.still_open.waiting)
+            new_streams = streams - previous.unfinished_responses(was_open.waiting)
             finished = max(0, server.responses - (previous.responses or 0) - new_streams)
             timed, seconds = time_between(previous, server, finished, after.thread_groups)
             yield name, replace(ended.responses, timed=timed, seconds=seconds)
@@ -247,11 +248,6 @@ def _has_inherited_counters(view: WorkerView) -> bool:
 
 def _counters(server: ServerView) -> tuple[int | None, int, AttemptCounters]:
     return server.responses, server.requests, server.attempts
-
-
-def _streams(server: ServerView, still_open: _Open) -> int:
-    """Return the server's requests that are open after a response header."""
-    return max(0, server.requests - server.queued - still_open.waiting)
 
 
 def _ends(

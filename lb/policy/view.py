@@ -194,6 +194,10 @@ class ServerView(Struct, frozen=True, gc=False):
         """Whether the server gets requests, or would as soon as the other servers are drained."""
         return self.traffic.is_usable
 
+    def unfinished_responses(self, waiting: int) -> int:
+        """Return the requests that are open after a response header, if `waiting` requests have none."""
+        return max(0, self.requests - self.queued - waiting)
+
     @property
     def is_http(self) -> bool:
         """Whether the server's backend is in HTTP mode. Only there are responses counted."""

@@ -200,7 +200,7 @@ def _pile_ups(backend: str, poll: AssessedPoll) -> Iterator[str]:
 def _unfinished_responses(backend: str, poll: AssessedPoll) -> Iterator[str]:
     """Yield a text for each server that sends only headers, as when the network drops large packets."""
     servers = poll.backend(backend).servers
-    unfinished = {name: each.unfinished_responses for name, each in servers.items()}
+    unfinished = {name: each.view.unfinished_responses(each.waiting) for name, each in servers.items()}
     # A peer that finishes its responses shows that they are not all streams.
     of_peers = [unfinished[name] for name, each in servers.items() if each.recent.timed]
     if not of_peers:

@@ -1,8 +1,8 @@
 """Reads the global lines that limit the number of HAProxy's connections."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
-from lb.haproxy.config.parser import Line, Section
+from lb.haproxy.config.parser import Section, global_lines
 
 DESCRIPTORS_PER_CONNECTION = 2
 """One descriptor for the client side and one for the server side. HAProxy's own few are ignored."""
@@ -23,12 +23,12 @@ def is_low(maxconn: int) -> bool:
 
 def records_low_maxconn(sections: Sequence[Section]) -> bool:
     """Return whether `sections` have `LOW_MAXCONN_LINE`."""
-    return any(line.directive == LOW_MAXCONN_LINE for line in _global_lines(sections))
+    return any(line.directive == LOW_MAXCONN_LINE for line in global_lines(sections))
 
 
 def global_limits(sections: Sequence[Section], keyword: str) -> list[int]:
     """Return the limits of the global lines with `keyword`, except 0, with which HAProxy chooses a limit."""
-    lines = (line.words for line in _global_lines(sections))
+    lines = (line.words for line in global_lines(sections))
     limits = (int(words[-1]) for words in lines if words[0] == keyword and words[-1].isdecimal())
     return [limit for limit in limits if limit]
 
@@ -39,7 +39,3 @@ def limits_connections(sections: Sequence[Section]) -> bool:
         return True
     descriptor_limits = global_limits(sections, "fd-hard-limit")
     return any(is_low(limit // DESCRIPTORS_PER_CONNECTION) for limit in descriptor_limits)
-
-
-def _global_lines(sections: Sequence[Section]) -> Iterator[Line]:
-    return (line for section in sections if section.keyword == "global" for line in section.lines)

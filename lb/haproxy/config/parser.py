@@ -11,7 +11,7 @@ and lets a running worker report which file it loaded.
 """
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from hashlib import sha256
 from ipaddress import ip_address
 from itertools import takewhile
@@ -176,6 +176,11 @@ def sections(content: bytes, file: str = "") -> tuple[Section, ...]:
     if keyword or lines:
         found.append(Section(keyword, name, tuple(lines), header))
     return tuple(found)
+
+
+def global_lines(found: Iterable[Section]) -> Iterator[Line]:
+    """Yield the lines of all ``global`` sections in `found`."""
+    return (line for section in found if section.keyword == "global" for line in section.lines)
 
 
 def _unknown_headers(texts: list[str]) -> frozenset[int]:

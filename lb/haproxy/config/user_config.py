@@ -19,6 +19,7 @@ from lb.haproxy.config.parser import (
     WHITESPACE,
     Line,
     Section,
+    global_lines,
     sections,
 )
 from lb.haproxy.config.proxy import Proxy, proxies_of
@@ -102,7 +103,7 @@ class UserConfig:
 
     def global_lines(self) -> tuple[Line, ...]:
         """Return the lines of all ``global`` sections."""
-        return tuple(line for s in self.all_sections if s.keyword == "global" for line in s.lines)
+        return tuple(global_lines(self.all_sections))
 
     @property
     def is_strict(self) -> bool:

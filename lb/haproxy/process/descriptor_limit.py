@@ -6,7 +6,7 @@
 from pathlib import Path
 
 from lb.haproxy.config.maxconn import DESCRIPTORS_PER_CONNECTION
-from lb.haproxy.config.parser import sections
+from lb.haproxy.config.parser import global_lines, sections
 
 _MAY_RAISE_LIMITS = 1 << 24  # CAP_SYS_RESOURCE
 
@@ -16,9 +16,7 @@ def check_descriptor_limit(content: bytes, process: int | str = "self") -> str:
 
     Return "" if the limit is high enough or cannot be determined.
     """
-    global_settings = {
-        line.words[0]: line.words[1:] for s in sections(content) if s.keyword == "global" for line in s.lines
-    }
+    global_settings = {line.words[0]: line.words[1:] for line in global_lines(sections(content))}
     maxconn = (global_settings.get("maxconn") or ("",))[0]
     if not maxconn.isdecimal() or len(maxconn) > 18 or global_settings.get("no") == ("strict-limits",):
         return ""

@@ -4,7 +4,7 @@ from itertools import pairwise
 
 from gossip.errors import ConfigError
 from gossip.serf.members import MemberStatus
-from lb.haproxy.config.parser import sections
+from lb.haproxy.config.parser import global_lines, sections
 from lb.haproxy.render.renderer import ConfigRenderer
 from lb.policy.plan import MemberFact, Plan, PlanConfig, plan_members
 
@@ -48,9 +48,8 @@ def check_template(renderer: ConfigRenderer, config: PlanConfig, admin_socket: s
 
 def _has_admin_socket(content: bytes, path: str) -> bool:
     """Return whether `content` defines an admin-level socket at `path`, in any spelling."""
-    for section in sections(content):
-        for line in section.lines if section.keyword == "global" else ():
-            words = [word.strip("\"'") for word in line.words]
-            if words[:2] == ["stats", "socket"] and words[2:3] and words[2].removeprefix("unix@") == path:
-                return ("level", "admin") in pairwise(words)
+    for line in global_lines(sections(content)):
+        words = [word.strip("\"'") for word in line.words]
+        if words[:2] == ["stats", "socket"] and words[2:3] and words[2].removeprefix("unix@") == path:
+            return ("level", "admin") in pairwise(words)
     return False

@@ -19,7 +19,7 @@ from lb.haproxy.backend.waiting.blockers import find_blockers, free_counters, st
 from lb.haproxy.backend.waiting.listener import SHARED_LINES, Listener, limits_rule, listener_lines
 from lb.haproxy.backend.waiting.passes import abort_option, backend_lines, responds_without_server
 from lb.haproxy.config.maxconn import global_limits, limits_connections
-from lb.haproxy.config.parser import WAIT_NAME, Line, Section, unquoted
+from lb.haproxy.config.parser import WAIT_NAME, Line, Section, global_lines, unquoted
 from lb.haproxy.config.proxy import Proxy, proxies_of, seconds_of
 from lb.policy.traffic.inputs import Affinity
 
@@ -175,8 +175,7 @@ def _backlog(maxconns: Sequence[int], backends: int) -> int:
 
 def _uses_lua(sections: Sequence[Section]) -> bool:
     """Return whether the operator configures Lua. Some of those lines must precede every script."""
-    lines = (line for section in sections if section.keyword == "global" for line in section.lines)
-    return any(line.words[0].startswith(("lua-", "tune.lua.")) for line in lines)
+    return any(line.words[0].startswith(("lua-", "tune.lua.")) for line in global_lines(sections))
 
 
 def _cancel_abort_option(proxy: Proxy) -> tuple[str, ...]:

@@ -46,5 +46,4 @@ def test_each_response_has_the_estimated_time_unless_that_is_unknown():
 
 
 def test_request_in_a_queue_or_without_a_header_is_no_unfinished_response():
-    server = Assessment(ServerView(Traffic.ACTIVE, requests=10, queued=3), waiting=2)
-    assert server.unfinished_responses == 5
+    assert ServerView(Traffic.ACTIVE, requests=10, queued=3).unfinished_responses(waiting=2) == 5
