@@ -27,11 +27,15 @@ def parse_target(text: str) -> Target:
     return Target(service, endpoint)
 
 
+def service_names(tags: Mapping[str, str]) -> list[str]:
+    """Return the sorted names of a member's services, including the drained services."""
+    return [tag.removeprefix(SERVICE) for tag in sorted(advertised(tags)) if tag.startswith(SERVICE)]
+
+
 def all_targets(tags: Mapping[str, str], role_tag: str) -> tuple[Target, ...]:
     """Return a target for each service of a member, and for the server that its role tag stands for."""
-    present = advertised(tags)
-    services = [Target(tag.removeprefix(SERVICE)) for tag in sorted(present) if tag.startswith(SERVICE)]
-    has_role = present.get(role_tag, BALANCER) != BALANCER
+    services = [Target(name) for name in service_names(tags)]
+    has_role = advertised(tags).get(role_tag, BALANCER) != BALANCER
     return (*services, Target(ROLE_PREFIX + role_tag)) if has_role else tuple(services)
 
 

@@ -5,13 +5,14 @@ import json
 import pytest
 
 from gossip.cli.main import run
-from gossip.drain.health_query import FACTS, HealthLine, Severity, encode_facts, encode_health
+from gossip.drain.health_query import FACTS, HOST_HEALTH, HealthLine, Severity, encode_facts, encode_health
 from gossip.drain.protocol import TAG, VERSION
 from gossip.ipc.bodies import MemberList, Stats
 from gossip.ipc.doctor_bodies import Diagnosis, Notes
 from gossip.ipc.overview_bodies import MemberOverview, Overview
 from gossip.ipc.protocol import encode_record, encode_response
 from gossip.ipc.query_bodies import QueryRecord
+from gossip.serf.tags import SERVICE
 from tests.integration.cli.commands_harness import member
 from tests.integration.ipc.scripted_agent import scripted_agent
 
@@ -24,6 +25,7 @@ class Agent:
     def __init__(self, capsys):
         self.balancers, self.acks, self.queries = (BALANCER,), ["lb"], []
         self.note, self.facts = "a cause", ["9 responses/s"]
+        self.tags, self.servers = {}, [HealthLine(Severity.OK, "shop")]
         self._capsys = capsys
 
     def output(self, *words, code=0):
@@ -32,8 +34,9 @@ class Agent:
         return self._capsys.readouterr().out
 
     def _respond(self, request):
+        itself = MemberOverview("web", "127.0.0.2:7946", "alive", 0, None, None, self.tags)
         bodies = {
-            "overview": Overview("web", members=self.balancers),
+            "overview": Overview("web", members=(*self.balancers, itself)),
             "doctor": Diagnosis("web", 1, 1),
             "notes": Notes((self.note,)),
             "stats": Stats({}),
@@ -49,6 +52,11 @@ class Agent:
         payload = encode_health([HealthLine(Severity.OK, "shop")])
         if query.payload == FACTS:
             payload = encode_facts(self.facts, "4xx rose")
+        elif query.name == HOST_HEALTH:
+            if self.servers is None:  # the response is lost
+                yield QueryRecord("done")
+                return
+            payload = encode_health(self.servers)
         yield from (QueryRecord("ack", name) for name in self.acks)
         yield from (QueryRecord("response", each.name, payload) for each in self.balancers)
         yield QueryRecord("done")
@@ -64,6 +72,28 @@ def test_status_shows_the_notes_and_the_recent_traffic(agent):
     assert text.startswith(
         "OK: shop, but 4xx rose\naccording to lb\nnote: a cause\n\nrecent traffic\n  9 responses/s\n"
     )
+
+
+def test_status_names_the_services_of_a_host_that_has_no_server(agent):
+    agent.tags, agent.servers = {f"{SERVICE}shpo": "8001"}, []
+    assert agent.output("status").endswith(
+        "this host (web)\n  shpo: lb has no server for this service; 'gossip-lb status' on lb says why\n"
+    )
+    assert json.loads(agent.output("status", "--format=json"))["servers"] == []
+
+
+@pytest.mark.parametrize(
+    ("tags", "servers"),
+    [
+        ({}, []),
+        ({f"{SERVICE}shop": "8001"}, None),
+        ({f"{SERVICE}shop": "8001"}, [HealthLine(Severity.OK, "shop")]),
+    ],
+    ids=["no service", "lost response", "server"],
+)
+def test_status_calls_no_server_missing_without_proof(agent, tags, servers):
+    agent.tags, agent.servers = tags, servers
+    assert "has no server" not in agent.output("status")
 
 
 def test_status_counts_the_backends_whose_traffic_it_omits(agent):
