@@ -17,6 +17,7 @@ from gossip.drain.health_query import (
     worst_first,
 )
 from gossip.drain.protocol import TAG
+from gossip.drain.targets import service_names
 from gossip.ipc.client import Client, CommandRefusedError
 from gossip.ipc.overview_bodies import Overview
 from gossip.ipc.query_bodies import SendQuery
@@ -78,6 +79,16 @@ def query_facts(client: Client, balancer: str, timeout: float) -> tuple[str, lis
             if record.type == "response":
                 return decode_facts(record.payload)
     return "", []
+
+
+def unused_services(client: Client, cluster: Overview, timeout: float) -> list[str]:
+    """Return this host's services if every live load balancer reports that the host has no server."""
+    tags = next((member.tags for member in cluster.members if member.name == cluster.observer), {})
+    services, alive = service_names(tags), _balancers(cluster, "alive")
+    if not services:
+        return []
+    responses = query_balancers(client, HOST_HEALTH, alive, timeout)
+    return services if all(responses.get(name) == [] for name in alive) else []
 
 
 def query_notes(client: Client) -> tuple[str, ...]:

@@ -17,6 +17,8 @@ from tests.integration.cli.commands_harness import member
 from tests.integration.ipc.scripted_agent import scripted_agent
 
 BALANCER = MemberOverview("lb", "127.0.0.1:7946", "alive", 0, None, None, {TAG: VERSION})
+OTHER_BALANCER = MemberOverview("lb-2", "127.0.0.3:7946", "alive", 0, None, None, {TAG: VERSION})
+SERVER = HealthLine(Severity.OK, "shop")
 
 
 class Agent:
@@ -25,7 +27,7 @@ class Agent:
     def __init__(self, capsys):
         self.balancers, self.acks, self.queries = (BALANCER,), ["lb"], []
         self.note, self.facts = "a cause", ["9 responses/s"]
-        self.tags, self.servers = {}, [HealthLine(Severity.OK, "shop")]
+        self.tags, self.servers = {}, {"lb": [SERVER]}
         self._capsys = capsys
 
     def output(self, *words, code=0):
@@ -49,16 +51,13 @@ class Agent:
 
     def _records(self, query):
         self.queries.append(query)
-        payload = encode_health([HealthLine(Severity.OK, "shop")])
+        payloads = {each.name: encode_health([HealthLine(Severity.OK, "shop")]) for each in self.balancers}
         if query.payload == FACTS:
-            payload = encode_facts(self.facts, "4xx rose")
+            payloads = dict.fromkeys(payloads, encode_facts(self.facts, "4xx rose"))
         elif query.name == HOST_HEALTH:
-            if self.servers is None:  # the response is lost
-                yield QueryRecord("done")
-                return
-            payload = encode_health(self.servers)
+            payloads = {name: encode_health(lines) for name, lines in self.servers.items()}
         yield from (QueryRecord("ack", name) for name in self.acks)
-        yield from (QueryRecord("response", each.name, payload) for each in self.balancers)
+        yield from (QueryRecord("response", name, payload) for name, payload in payloads.items())
         yield QueryRecord("done")
 
 
@@ -75,25 +74,27 @@ def test_status_shows_the_notes_and_the_recent_traffic(agent):
 
 
 def test_status_names_the_services_of_a_host_that_has_no_server(agent):
-    agent.tags, agent.servers = {f"{SERVICE}shpo": "8001"}, []
+    agent.tags, agent.servers = {f"{SERVICE}shpo": "8001"}, {"lb": []}
     assert agent.output("status").endswith(
-        "this host (web)\n  shpo: lb has no server for this service; 'gossip-lb status' on lb says why\n"
+        "this host (web)\n  shpo: no load balancer has a server for this service; 'gossip-lb status' says why\n"
     )
     assert json.loads(agent.output("status", "--format=json"))["servers"] == []
 
 
 @pytest.mark.parametrize(
-    ("tags", "servers"),
-    [
-        ({}, []),
-        ({f"{SERVICE}shop": "8001"}, None),
-        ({f"{SERVICE}shop": "8001"}, [HealthLine(Severity.OK, "shop")]),
-    ],
-    ids=["no service", "lost response", "server"],
+    "servers",
+    [{"lb": []}, {"lb": [], "lb-2": [SERVER]}, {"lb": [SERVER], "lb-2": []}],
+    ids=["a response is lost", "the other load balancer has it", "the reporting load balancer has it"],
 )
-def test_status_calls_no_server_missing_without_proof(agent, tags, servers):
-    agent.tags, agent.servers = tags, servers
-    assert "has no server" not in agent.output("status")
+def test_status_calls_no_server_missing_without_proof(agent, servers):
+    agent.balancers = BALANCER, OTHER_BALANCER
+    agent.tags, agent.servers = {f"{SERVICE}shop": "8001"}, servers
+    assert "no load balancer" not in agent.output("status")
+
+
+def test_status_has_no_section_for_a_host_without_services(agent):
+    agent.servers = {"lb": []}
+    assert "this host" not in agent.output("status")
 
 
 def test_status_counts_the_backends_whose_traffic_it_omits(agent):
