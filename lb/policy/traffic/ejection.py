@@ -49,6 +49,8 @@ IGNORED_PEERS = 0.1
 """This share of the peers may have any delay. In a large backend, some server always pauses."""
 MAX_EXTRA_FAILURES = 5
 """An ejection ends when the peers have failed this many requests more than `Experiment.tolerated` allows."""
+LOST_SERVERS = 0.25
+"""If a backend loses this share of its servers, an ejected server is tried at once. It may have recovered."""
 WARM_RESPONSES = 10
 """A server is warm once it has served this many requests at times when it was not failing."""
 BACKLOG_REST = 0.25
@@ -185,18 +187,22 @@ class EjectionRound:
         history.ejections += 1
         history.served_at_ejection = history.served
         event = record.apply(evidence.change, self._now, BACKOFF.delay(history.ejections), evidence)
-        self._ejected[record] = record.experiment = Experiment(evidence, self._now)
+        record.experiment = Experiment(evidence, self._now, self._available)
+        self._ejected[record] = record.experiment
         self._serving.remove(record)
         return event
 
     def _reason_to_end(self, record: ServerRecord, experiment: Experiment) -> Trigger | None:
         experiment.count(self._backend.latest)
+        experiment.most_servers = max(experiment.most_servers, self._available)
+        has_lost_servers = self._available <= (1 - LOST_SERVERS) * experiment.most_servers
         was_silent = experiment.evidence.change is Trigger.SERVES_NOTHING
         rules = (
             (self._backend.rules.eject is Eject.NEVER, Trigger.SUPERSEDED),
             (len(self._serving) < self._decisions.min_servers, Trigger.NEEDED),
             (experiment.extra_failures > MAX_EXTRA_FAILURES, Trigger.SHARED),
             (self._peer_delay > MAX_DELAY, Trigger.OVERLOAD),
+            (has_lost_servers and self._backend.rules.eject is Eject.DEAD, Trigger.NEEDED),
         )
         for applies, change in rules:
             if applies:
@@ -233,6 +239,11 @@ class EjectionRound:
     @cached_property
     def _serving(self) -> list[ServerRecord]:
         return self._backend.serving()
+
+    @property
+    def _available(self) -> int:
+        """The number of servers that would serve without any ejection."""
+        return len(self._serving) + len(self._ejected)
 
     @cached_property
     def _max_hosts(self) -> int:

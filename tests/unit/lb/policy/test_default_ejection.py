@@ -15,8 +15,8 @@ from tests.unit.lb.policy.judged_site import Site, fall_behind
 from tests.unit.lb.queries.harness import DOWN, UP
 
 
-def default_site(affinity=Affinity.NONE, rate=30):
-    site = Site(3, rate=rate)
+def default_site(affinity=Affinity.NONE, rate=30, servers=3):
+    site = Site(servers, rate=rate)
     site.rules = {"web": BackendRules(eject=Eject.DEAD, affinity=affinity)}
     site.run(5)
     return site
@@ -68,6 +68,26 @@ def test_a_cold_server_that_serves_nothing_at_first_fails_no_more_requests_than_
     judged, plain = (World(scenario, eject=eject).run() for eject in (Eject.DEAD, Eject.NEVER))
     assert judged.has_acted
     assert judged.failed() <= plain.failed()
+
+
+@pytest.mark.parametrize(("servers", "ejected"), [(3, ""), (4, ""), (5, "a")])
+def test_a_recovered_server_returns_at_once_if_its_backend_loses_a_quarter_of_the_servers(servers, ejected):
+    site = default_site(rate=100, servers=servers)
+    site.errors = {"a": 1}
+    assert site.run(SILENCE_TIME + 1) == "a"
+    site.errors = {}
+    site.show("b", DOWN)
+    assert site.run(1) == ejected
+
+
+def test_a_dead_server_is_tried_once_for_each_loss_of_a_peer():
+    site = default_site()
+    site.errors = {"a": 1}
+    site.run(SILENCE_TIME + 1)
+    for state in DOWN, UP, DOWN:
+        site.show("b", state)
+        assert site.run(3) == "a"
+    assert site.changes == [Trigger.FAILS, *[Trigger.NEEDED, Trigger.FAILS] * 2]
 
 
 def test_a_dead_server_is_ejected_only_after_some_seconds_and_returns_after_its_repair():
