@@ -76,7 +76,8 @@ def test_status_shows_the_notes_and_the_recent_traffic(agent):
 def test_status_names_the_services_of_a_host_that_has_no_server(agent):
     agent.tags, agent.servers = {f"{SERVICE}shpo": "8001"}, {"lb": []}
     assert agent.output("status").endswith(
-        "this host (web)\n  shpo: no load balancer has a server for this service; 'gossip-lb status' says why\n"
+        "this host (web)\n"
+        "  shpo: no load balancer has a server for this service; 'gossip-lb status' says why\n"
     )
     assert json.loads(agent.output("status", "--format=json"))["servers"] == []
 
