@@ -82,10 +82,10 @@ def query_facts(client: Client, balancer: str, timeout: float) -> tuple[str, lis
 
 
 def unused_services(client: Client, cluster: Overview, timeout: float) -> list[str]:
-    """Return this host's services if every live load balancer reports that the host has no server."""
+    """Return this host's services if every load balancer reports that the host has no server."""
     tags = next((member.tags for member in cluster.members if member.name == cluster.observer), {})
     services, alive = service_names(tags), _balancers(cluster, "alive")
-    if not services:
+    if not services or _balancers(cluster, "failed"):  # a failed load balancer's HAProxy may still run
         return []
     responses = query_balancers(client, HOST_HEALTH, alive, timeout)
     return services if all(responses.get(name) == [] for name in alive) else []

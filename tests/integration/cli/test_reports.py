@@ -93,6 +93,15 @@ def test_status_calls_no_server_missing_without_proof(agent, servers):
     assert "no load balancer" not in agent.output("status")
 
 
+def test_status_calls_no_server_missing_while_a_load_balancer_has_failed(agent):
+    agent.balancers = (
+        BALANCER,
+        MemberOverview("lb-2", "127.0.0.3:7946", "failed", 0, None, None, {TAG: VERSION}),
+    )
+    agent.tags, agent.servers = {f"{SERVICE}shop": "8001"}, {"lb": []}
+    assert "no load balancer" not in agent.output("status")
+
+
 def test_status_has_no_section_for_a_host_without_services(agent):
     agent.servers = {"lb": []}
     assert "this host" not in agent.output("status")
