@@ -202,7 +202,7 @@ class EjectionRound:
             (len(self._serving) < self._decisions.min_servers, Trigger.NEEDED),
             (experiment.extra_failures > MAX_EXTRA_FAILURES, Trigger.SHARED),
             (self._peer_delay > MAX_DELAY, Trigger.OVERLOAD),
-            (has_lost_servers and self._backend.rules.eject is Eject.DEAD, Trigger.NEEDED),
+            (has_lost_servers and self._backend.rules.eject is Eject.DEAD, Trigger.PEERS_LOST),
         )
         for applies, change in rules:
             if applies:
@@ -230,6 +230,8 @@ class EjectionRound:
             case Trigger.SHARED | Trigger.OVERLOAD:
                 history.setbacks += 1
                 duration = SPARE_BACKOFF.delay(history.setbacks)
+            case Trigger.PEERS_LOST:
+                history.ejections -= 1  # a peer that keeps crashing must not lengthen the backoff
             case Trigger.RESPONDS:
                 history.longest_silence, duration = self._now - experiment.evidence.since, SLOW_TIME
             case Trigger.WARM_UP:

@@ -80,14 +80,16 @@ def test_a_recovered_server_returns_at_once_if_its_backend_loses_a_quarter_of_th
     assert site.run(1) == ejected
 
 
-def test_a_dead_server_is_tried_once_for_each_loss_of_a_peer():
+def test_each_loss_of_a_peer_gives_a_dead_server_one_try_and_no_longer_backoff():
     site = default_site()
     site.errors = {"a": 1}
     site.run(SILENCE_TIME + 1)
     for state in DOWN, UP, DOWN:
         site.show("b", state)
         assert site.run(3) == "a"
-    assert site.changes == [Trigger.FAILS, *[Trigger.NEEDED, Trigger.FAILS] * 2]
+    assert site.changes == [Trigger.FAILS, *[Trigger.PEERS_LOST, Trigger.FAILS] * 2]
+    site.errors = {}
+    assert site.run(BACKOFF.initial) == ""
 
 
 def test_a_dead_server_is_ejected_only_after_some_seconds_and_returns_after_its_repair():
