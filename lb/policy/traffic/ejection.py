@@ -230,7 +230,7 @@ class EjectionRound:
             case Trigger.SHARED | Trigger.OVERLOAD:
                 history.setbacks += 1
                 duration = SPARE_BACKOFF.delay(history.setbacks)
-            case Trigger.PEERS_LOST:
+            case Trigger.PEERS_LOST | Trigger.NEEDED:
                 history.ejections -= 1  # a peer that keeps crashing must not lengthen the backoff
             case Trigger.RESPONDS:
                 history.longest_silence, duration = self._now - experiment.evidence.since, SLOW_TIME

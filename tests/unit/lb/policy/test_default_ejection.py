@@ -15,8 +15,8 @@ from tests.unit.lb.policy.judged_site import Site, fall_behind
 from tests.unit.lb.queries.harness import DOWN, UP
 
 
-def default_site(affinity=Affinity.NONE, rate=30, servers=3):
-    site = Site(servers, rate=rate)
+def default_site(affinity=Affinity.NONE, rate=30, servers=3, **options):
+    site = Site(servers, rate=rate, **options)
     site.rules = {"web": BackendRules(eject=Eject.DEAD, affinity=affinity)}
     site.run(5)
     return site
@@ -88,6 +88,18 @@ def test_each_loss_of_a_peer_gives_a_dead_server_one_try_and_no_longer_backoff()
         site.show("b", state)
         assert site.run(3) == "a"
     assert site.changes == [Trigger.FAILS, *[Trigger.PEERS_LOST, Trigger.FAILS] * 2]
+    site.errors = {}
+    assert site.run(BACKOFF.initial) == ""
+
+
+def test_a_return_for_min_servers_does_not_lengthen_the_backoff():
+    site = default_site(min_backends=2)
+    site.errors = {"a": 1}
+    site.run(SILENCE_TIME + 1)
+    for state in DOWN, UP, DOWN, UP:
+        site.show("b", state)
+        site.run(3)
+    assert site.changes == [Trigger.FAILS, *[Trigger.NEEDED, Trigger.FAILS] * 2]
     site.errors = {}
     assert site.run(BACKOFF.initial) == ""
 
